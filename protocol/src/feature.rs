@@ -106,7 +106,8 @@ pub enum Feature {
     /// An attempt that nothing could replace outlives its lease. A split pair holds back all shared work, silence doesn't time an
     /// external attempt out, and a stopping node starts work that can run nowhere else.
     UndisturbedAttempts,
-    /// A failure inside a pipe fails its script, and values are escaped in the text of a form or an XML body.
+    /// A failure inside a pipe fails its script, values are escaped in the text of a form or an XML body, a cursor
+    /// waits for the steps that use its data, and a new database connection uses the server's time zone.
     SafeSteps,
 }
 

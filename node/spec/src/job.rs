@@ -16,6 +16,7 @@ mod raw;
 mod references;
 mod rules;
 
+pub use advice::doubled_rows;
 pub use files::{NewFile, are_same_files, are_same_lists, hash, path_error};
 pub use group::Array;
 pub use placeholder::placeholder_in;

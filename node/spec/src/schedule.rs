@@ -255,7 +255,9 @@ fn job(text: Option<&RawValue>, errors: &mut FieldErrors) -> Option<ValidSpec> {
     };
     let checked = job::check_scheduled(text.get().as_bytes());
     let mut valid = checked.map_err(|error| errors.extend(error.errors_under("/job"))).ok()?;
-    valid.warnings.extend(job::unexpanded::of_definition(&valid.spec));
+    for error in job::unexpanded::check_definition(&mut valid).into_iter().chain(job::doubled_rows(&valid.spec)) {
+        push(errors, &format!("/job{}", error.pointer), &error.detail);
+    }
     if let Some(array) = &valid.array {
         check_array(array, &valid.spec, errors);
     }

@@ -151,7 +151,11 @@ impl RawService<'_> {
         if requires.is_none_or(|requires| requires.get("slots").is_null()) {
             options.requires.slots = 0;
         }
-        valid.warnings.extend(crate::job::unexpanded::of_definition(&valid.spec));
+        let mut placeholders = job::unexpanded::check_definition(&mut valid);
+        if !placeholders.is_empty() {
+            placeholders.iter_mut().for_each(|error| error.pointer = pointer_in_service(&error.pointer));
+            return Err(SpecError::Fields(Cause::Invalid, placeholders));
+        }
         let service = Service { count, with: self.with, port, health, version: Default::default() };
         let mut schedule = Schedule {
             name,

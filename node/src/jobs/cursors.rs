@@ -47,7 +47,7 @@ pub(crate) fn job_before(node: &Node, versions: &Versions, job: &Job, spec: &Cop
     let is_rival = |other: &Job| {
         // A named cursor belongs to its queue, but follows a definition that moves to another one.
         let is_same_definition = definition_of(job).is_some() && definition_of(other) == definition_of(job);
-        let may_share = is_same_definition || spec.cursor.is_some() && other.spec.queue == job.spec.queue;
+        let may_share = is_same_definition || spec.cursor_name().is_some() && other.spec.queue == job.spec.queue;
         other.spec.kind() == JobKind::Copy && turn(other) < turn(job) && may_share
     };
     let rivals: Vec<Job> = running.filter(|(other, _)| is_rival(other)).map(|(other, _)| other.clone()).collect();

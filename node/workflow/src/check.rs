@@ -114,7 +114,7 @@ pub fn check(text: &[u8], name: Option<&str>) -> Result<ValidWorkflow, SpecError
     let files = distinct(files, &text, &mut errors);
     // These analyse the workflow as a whole, which needs valid steps.
     if errors.is_empty() {
-        check_hazards(&definition, &mut errors);
+        check_hazards(&definition, &written, &mut errors);
     }
     let (Some(name), Some(mut schedule), true) = (name, schedule, errors.is_empty()) else {
         // The jobs of a valid definition are checked later, against the cluster. Their mistakes shouldn't wait for a second try.
@@ -137,11 +137,13 @@ pub fn check(text: &[u8], name: Option<&str>) -> Result<ValidWorkflow, SpecError
 }
 
 /// Rejects definitions that could succeed with a wrong result, or lose data.
-fn check_hazards(workflow: &Workflow, errors: &mut FieldErrors) {
+fn check_hazards(workflow: &Workflow, written: &Written, errors: &mut FieldErrors) {
     let conditions: Vec<_> = workflow.steps.iter().map(truth::condition_of).collect();
     approvals::check(workflow, &conditions, errors);
     deletes::check(workflow, errors);
     placeholders::check(&workflow.steps, errors);
+    cursors::check_hazards(workflow, errors);
+    starts::check_literal_params(&written.on, errors);
 }
 
 fn warnings(workflow: &Workflow, written: &Written) -> Vec<Warning> {
@@ -153,9 +155,7 @@ fn warnings(workflow: &Workflow, written: &Written) -> Vec<Warning> {
     unreachable.retain(|new| warnings.iter().all(|known| known.pointer != new.pointer));
     warnings.extend(unreachable);
 
-    warnings.extend(placeholders::warnings(&workflow.steps));
     warnings.extend(cursors::warnings(workflow));
-    warnings.extend(starts::warnings(&written.on));
     warnings.extend(steps::warnings(&workflow.steps));
     warnings
 }

@@ -23,7 +23,7 @@ mod store;
 mod unconsumed;
 mod user;
 
-pub use changes::warnings_of_change;
+pub use changes::review_change;
 pub use discovery::discover;
 pub use edit::{Status, delete, set};
 pub(crate) use moves::settle;

@@ -33,7 +33,8 @@ pub use kinds::StepKind;
 pub use starts::Hook;
 pub use step::Step;
 
-use crate::definition::copy_step::Values;
+use relais_protocol::feature::Feature;
+use crate::definition::copy_step::{Values, Write};
 use crate::definition::params::Param;
 use crate::names::{Ordered, unknown};
 use relais_core::ledger::Ledger;
@@ -153,6 +154,21 @@ impl Workflow {
         let mut errors = Vec::new();
         let workflow = Self::read(&written, &mut errors);
         if errors.is_empty() { Ok(workflow) } else { Err(unreadable(summary(errors))) }
+    }
+
+    /// Returns a field that the previous release would reject or ignore, so that it must wait for the end of an upgrade.
+    #[must_use]
+    pub fn newer_field(&self) -> Option<(Feature, String)> {
+        let newer = |step: &Step| {
+            let limits = [&step.own.parallel, &step.own.max_failures];
+            let limit = limits.into_iter().find(|limit| limit.is_given() && !step.has_list());
+            let of_cursor = step.copy().is_some_and(|copy| {
+                let replaces_rows = copy.reads_rows && copy.write == Write::Replace && copy.has_default_commit();
+                replaces_rows || copy.fields.cursor.is_given() && copy.cursor_name().is_none()
+            });
+            limit.map(|limit| format!("/steps/{}/{}", step.name, limit.name())).or(of_cursor.then(|| step.pointer("/payload/cursor")))
+        };
+        Some((Feature::SafeSteps, self.steps.iter().find_map(newer)?))
     }
 
     /// Returns whether code runs after the step at this position when nothing fails.

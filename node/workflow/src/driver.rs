@@ -256,8 +256,9 @@ impl Driver {
     fn end(&self, source: &impl Source, workflow: &Workflow, run: &OpenRun, decisions: &mut Decisions) {
         let mut verdict = run.verdict(source, workflow);
         let has_succeeded = verdict.state == StateName::Succeeded;
-        for load in workflow.loads().filter(|load| has_succeeded && load.copy.commit() == Some(&CommitPoint::Run)) {
-            match cursors::settle(source, &self.versions, &run.job, load) {
+        let may_be_due = |commit: &CommitPoint| matches!(commit, CommitPoint::Run | CommitPoint::Consumers);
+        for load in workflow.loads().filter(|load| has_succeeded && load.copy.commit().is_some_and(may_be_due)) {
+            match cursors::settle(source, &self.versions, &run.job, load, true) {
                 Ok(records) => decisions.extend(records),
                 Err(why) => verdict = failure::verdict(why),
             }

@@ -201,7 +201,7 @@ impl<'a> Graph<'a> {
         Some(workflow)
     }
 
-    /// Returns the warnings of schedules that pair badly or never, and of staging tables that two workflows share.
+    /// Returns the warnings of schedules that pair badly or never, and errors for staging tables that two workflows share.
     fn warnings(&self, own: &Workflow) -> Vec<Finding> {
         let warning = |others: Vec<String>, pointer: &str, detail: String| Finding {
             workflow: own.name.clone(),
@@ -210,6 +210,7 @@ impl<'a> Graph<'a> {
             detail,
             is_error: false,
         };
+        let error = |others: Vec<String>, pointer: &str, detail: String| Finding { is_error: true, ..warning(others, pointer, detail) };
         let year_of = |followed: &Followed| pairing::Year::of(followed, self.clock_of(&followed.name)?);
 
         let mut found = Vec::new();
@@ -221,7 +222,7 @@ impl<'a> Graph<'a> {
         let has_cursors = own.steps.iter().any(|step| step.copy().is_some_and(|copy| copy.cursor_name().is_some()));
         for (other, _) in self.0.values().filter(|(other, _)| has_cursors && other.name < own.name) {
             let shared = staging::shared_cursor(own, other);
-            found.extend(shared.map(|(pointer, detail)| warning(vec![other.name.clone()], &pointer, detail)));
+            found.extend(shared.map(|(pointer, detail)| error(vec![other.name.clone()], &pointer, detail)));
         }
 
         let definition = |name: &String| Some(self.0.get(name.as_str())?.0);
@@ -230,7 +231,7 @@ impl<'a> Graph<'a> {
             let is_called = matches!(mention.relation, Relation::Calls(_));
             let filler = definition(&mention.other);
             if let Some(detail) = filler.and_then(|filler| staging::unprotected_load(filler, &users, is_called)) {
-                found.push(warning(vec![mention.other.clone()], &mention.pointer, detail));
+                found.push(error(vec![mention.other.clone()], &mention.pointer, detail));
             }
             if matches!(mention.relation, Relation::WaitsFor { is_for_own_time: true, .. })
                 && let Some(waiting) = year_of(&Followed::named(&own.name))

@@ -32,7 +32,8 @@ record! {
             custom(either(vec![plain("string"), list(PeriodFields::describe())]), entries)
                 .or(Vec::new())
                 .only_for(&["file", "s3", "gcs", "azure", "http", "sftp"]),
-        /// The time zone for the `bandwidth` periods, or for database sessions.
+        /// The time zone for the `bandwidth` periods, or for database sessions. A new database connection has `server`, which
+        /// keeps the server's zone.
         time_zone: Templated<TimeZone> = parsed(like::<schema::TimeZone>(), zone)
             .only_for(&["file", "s3", "gcs", "azure", "http", "sftp", "postgres", "mysql"]),
     }

@@ -174,9 +174,12 @@ impl Connection {
         let read_service = fields.r#type.required(|word| word.choice(&types))?;
         database::reject_foreign_options(fields)?;
         fields.check_names_for(&fields.r#type.get()?)?;
+        let service = read_service(fields)?;
+        // A database has no bandwidth limit, and its `time_zone` may be `server`.
+        let bandwidth = if matches!(service, Service::Database(_)) { Timetable::default() } else { Timetable::read(&fields.rate)? };
         Ok(Self {
-            service: read_service(fields)?,
-            bandwidth: Timetable::read(&fields.rate)?,
+            service,
+            bandwidth,
             timeout: fields.timeout.optional()?.unwrap_or(Self::TIMEOUT),
             sql: fields.sql.optional()?,
             nodes: fields.nodes.get()?,

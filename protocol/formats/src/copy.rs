@@ -190,6 +190,9 @@ impl CopySpec {
                 "sync mode always preserves the directory structure; remove `layout` or use copy mode",
             ));
         }
+        // A step's parameter can turn an incremental copy into a full one, which has nothing to commit.
+        let has_no_cursor = !spec.is_incremental() && spec.cursor_name().is_none();
+        let spec = if has_no_cursor { Self { cursor: None, ..spec } } else { spec };
         spec.check_cursor()?;
         spec.check_artifact_ends()?;
         spec.check_connections(None, None)?;
@@ -200,7 +203,7 @@ impl CopySpec {
         let replaces = self.load().is_some_and(|load| load.replace);
         if replaces && self.since_column().is_some() && self.commit() == Commit::Step {
             let why = "combined with `since`, this would leave only the new rows in the table; use `upsert` instead. If this \
-                is a staging table, add `cursor: {name: NAME, commit: {after: STEP}}`";
+                is a staging table, merge it in a later step of the same workflow";
             return Err(Invalid::new("/to/replace", why));
         }
 
@@ -220,6 +223,12 @@ impl CopySpec {
             _ => return Ok(()),
         };
         Err(Invalid::new("/cursor", why))
+    }
+
+    /// Returns the name that the author has chosen for its cursor.
+    #[must_use]
+    pub fn cursor_name(&self) -> Option<&str> {
+        self.cursor.as_ref()?.name.as_deref()
     }
 
     /// Returns the success with which its cursor moves.

@@ -9,14 +9,14 @@ use relais_protocol::access::document::check_name;
 use relais_protocol::time::parse_duration_ms;
 use serde::{Deserialize, Serialize};
 
-/// A cursor without a name is listed under a label that begins with this.
+/// Before 0.10.0, a cursor without a name was stored under a label that begins with this.
 pub const UNNAMED_PREFIX: &str = "unnamed-";
 
 record! {
     /// The field `cursor`, as it is written.
     pub struct CursorFields {
-        /// The cursor's name, which is unique within its queue.
-        name: Templated<String> = parsed(types::text(), name).required(),
+        /// The cursor's name, which is unique within its queue. By default, it comes from the workflow and step, or the schedule.
+        name: Templated<String> = parsed(types::text(), name),
         /// What must succeed before the cursor advances: the copy (`step`), the whole run (`run`), or a given step (`after`).
         commit: Templated<Commit> = choice(&[Commit::Step, Commit::Run].map(|commit| (commit.as_str(), commit)))
             .or(Commit::Step)
@@ -38,8 +38,8 @@ record! {
 /// The field `cursor`.
 #[derive(Clone, Debug)]
 pub struct CursorSpec {
-    /// Identifies the cursor in the whole cluster.
-    pub name: String,
+    /// The name that the author has chosen.
+    pub name: Option<String>,
     /// The success with which it moves.
     pub commit: Commit,
 }
@@ -69,18 +69,18 @@ impl Commit {
 impl CursorSpec {
     pub(crate) fn read(fields: &CursorFields) -> Parsed<Self> {
         if !fields.json().is_map() {
-            return Err(fields.invalid("expected a map like {name: orders} or {name: orders, commit: run}"));
+            return Err(fields.invalid("expected a map like {name: orders} or {commit: run}"));
         }
         fields.check_names()?;
-        Ok(Self { name: fields.name.get()?, commit: fields.commit.get()? })
+        Ok(Self { name: fields.name.optional()?, commit: fields.commit.get()? })
     }
 }
 
 fn name(text: &str) -> Result<String, String> {
     check_name(text).map_err(|rule| format!("\"{text:.80}\" is not a valid cursor name: {rule}"))?;
     if text.starts_with(UNNAMED_PREFIX) {
-        return Err("this is a label that Relais generates for unnamed cursors; choose a different name (the cursor \
-             will keep its position)"
+        return Err("this prefix is reserved for the labels that earlier versions generated; choose a different name (the \
+             cursor will keep its position)"
             .into());
     }
     Ok(text.to_owned())

@@ -87,7 +87,7 @@ async fn find(api: &Api, request: &Request, freshness: Freshness) -> Result<Curs
     let cursor = found.pop().ok_or_else(|| queue_access::refused(&request.caller))?;
     // No copy reads its position any more, so a change would succeed without an effect.
     if cursor.is_replaced() {
-        let detail = format!("`{name}` was replaced by a named cursor; GET /v1/cursors lists all cursors");
+        let detail = format!("`{name}` was replaced by another cursor; GET /v1/cursors lists all cursors");
         return Err(Problem::new(ProblemKind::NotFound, detail));
     }
     Ok(cursor)
@@ -203,7 +203,7 @@ pub(crate) async fn remove(api: &Api, request: &Request) -> HandlerResult {
     let cursor = find_to_change(api, request).await?;
     if !cursor.is_named() {
         let detail = format!(
-            "the only way to delete an unnamed cursor is to delete its workflow or schedule; to copy everything again, use \
+            "a cursor with a default name is only deleted with its workflow or schedule; to copy everything again, use \
              `relais cursors reset {}`",
             cursor.name
         );

@@ -258,6 +258,9 @@ pub(crate) fn plan(
         return Err(queue_access::name_is_taken(&id.name));
     }
     raw.check_secrets(api, caller)?;
+    if id.kind == DocumentKind::Connection {
+        connections::fill_in_time_zone(api, &mut raw, before.as_ref())?;
+    }
 
     if raw.queues.is_none() {
         raw.queues = Some(implied_queues(before.as_ref())?);

@@ -10,6 +10,7 @@ pub(crate) mod start;
 pub(crate) mod trial;
 pub(crate) mod view;
 
+use crate::commit::check_feature;
 use crate::commit::{commit_and_wait, only_outcome, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
@@ -130,12 +131,17 @@ pub(crate) fn check(
     let of_files = schedule.definition().watch().map(|watch| check_scan(watch, |scan| access.check(scan)));
     problems.extend([of_alert, of_hook, of_files].into_iter().filter_map(|checked| Some(checked?.err()?.into())));
     problems.extend(store::check_store(&access, &workflow.definition).err().map(Problem::from));
-    warnings.extend(reloads::warnings(&ledger, caller, &workflow, planned));
+    let mut hazards = reloads::errors(&ledger, caller, &workflow, planned);
     drop(ledger);
     let source = || api.backend.ledger();
-    warnings.extend(cursors::warnings_of_change(&source, &api.versions, &workflow.definition, |job| {
-        caller.may_use_job(job)
-    }));
+    match cursors::review_change(&source, &api.versions, &workflow.definition, |job| caller.may_use_job(job)) {
+        Ok(advice) => warnings.extend(advice),
+        Err(errors) => hazards.extend(errors),
+    }
+    problems.extend((!hazards.is_empty()).then(|| Problem::invalid_fields(hazards)));
+    if let Some((feature, pointer)) = workflow.definition.newer_field() {
+        problems.extend(check_feature(api, Some(feature), &pointer).err());
+    }
     Problem::first_or_all(problems)?;
     queue_access::check_run(caller, &schedule.job)?;
     if schedule.definition().watch().is_some() {

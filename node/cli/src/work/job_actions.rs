@@ -74,8 +74,11 @@ pub(crate) struct Retry {
     /// With --latest: don't rerun steps that succeeded, even if they changed
     #[arg(long, requires = "ids", conflicts_with = "from_start")]
     keep_succeeded: bool,
-    /// Do not ask for confirmation, even if the retry could skip or repeat work
-    #[arg(long, requires = "ids")]
+    /// Use the definition that the run or job started with, even if its workflow or schedule has changed
+    #[arg(long, conflicts_with = "latest")]
+    original: bool,
+    /// Retry even if this could skip or repeat work. A terminal asks instead, but a script must pass this
+    #[arg(long)]
     despite_warnings: bool,
     /// Show the output until the job or run finishes, and exit with the same code as `relais wait`
     #[arg(short, long, requires = "ids", conflicts_with = "dry_run")]
@@ -130,7 +133,7 @@ impl Cancel {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         if self.bulk.is_selected(&self.ids)? {
             let body = cancel_body(self.reason).to_string();
-            return self.bulk.run(self.options.printer(), &self.options.client()?, "cancel", body).await;
+            return self.bulk.run(self.options.printer(), &self.options.client()?, "cancel", body, Consent::default()).await;
         }
         cancel(&self.options, &self.ids, self.reason).await
     }
@@ -142,7 +145,7 @@ fn cancel_body(reason: Option<String>) -> Value {
 
 /// Cancels jobs, groups or runs by their ids.
 pub(crate) async fn cancel(options: &ClientOptions, ids: &[JobRef], reason: Option<String>) -> Result<u8, Failure> {
-    for_each_id(options, ids, "cancel", &cancel_body(reason), Consent::Given, |response, job| {
+    for_each_id(options, ids, "cancel", &cancel_body(reason), Consent::default(), |response, job| {
         if let Some(node) = job.cancel_requested.as_ref().and_then(|cancel| cancel.unreachable_node.as_ref()) {
             format!(
                 "{} may still be running, because its node {node} is unreachable; it will be stopped when the node returns",
@@ -160,7 +163,7 @@ pub(crate) async fn cancel(options: &ClientOptions, ids: &[JobRef], reason: Opti
 impl Delete {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         if self.bulk.is_selected(&self.ids)? {
-            return self.bulk.run(self.options.printer(), &self.options.client()?, "delete", "{}".to_owned()).await;
+            return self.bulk.run(self.options.printer(), &self.options.client()?, "delete", "{}".to_owned(), Consent::default()).await;
         }
         delete::by_ids(&self.options, &self.ids).await
     }
@@ -184,16 +187,14 @@ impl Retry {
             body["keep_succeeded"] = true.into();
         }
 
-        let consent = if self.bulk.dry_run {
-            Consent::DryRun
-        } else if self.bulk.yes || self.despite_warnings {
-            Consent::Given
-        } else {
-            Consent::AskFirst
+        let consent = Consent {
+            is_dry_run: self.bulk.dry_run,
+            accepts_warnings: self.bulk.yes || self.despite_warnings,
+            accepts_original: self.original,
         };
         let has_only_ids = !self.ids.is_empty() && !self.bulk.all && self.bulk.filter.is_empty();
         if !has_only_ids && self.bulk.is_selected(&self.ids)? {
-            return self.bulk.run(self.options.printer(), &self.options.client()?, "retry", body.to_string()).await;
+            return self.bulk.run(self.options.printer(), &self.options.client()?, "retry", body.to_string(), consent).await;
         }
         let code = for_each_id(&self.options, &self.ids, "retry", &body, consent, |_, job| {
             format!("{} is {}{}", job.id, job.state, with_dependents(job.retried_dependents))
@@ -304,24 +305,23 @@ async fn post_action(
             filter: Filter::of_group(id),
             failure: None,
             all: false,
-            dry_run: consent == Consent::DryRun,
+            dry_run: consent.is_dry_run,
             yes: true,
         };
-        return members.run(printer, client, action, body.to_string()).await;
+        return members.run(printer, client, action, body.to_string(), consent).await;
     }
 
     let mut body = body.clone();
-    if action == "retry" && body.get("from_start").is_none() {
+    if action == "retry" {
         match continue_run::review(printer, client, &id, &body, consent).await? {
             Review::NoPreview => {}
-            Review::GoOn(version) => body["version"] = version.into(),
+            Review::GoOn(reviewed) => body = reviewed,
             Review::Stop(code) => return Ok(code),
         }
     }
-    if consent == Consent::DryRun {
+    if consent.is_dry_run {
         let why = format!(
-            "{id} is not a workflow run, or the node's version is too old to preview a retry; for jobs, --dry-run \
-             requires a filter"
+            "{id} is not a workflow run; for jobs, --dry-run requires a filter"
         );
         return Err(Failure::Usage(why));
     }
@@ -379,7 +379,7 @@ impl BulkSelection {
     }
 
     /// Posts `/v1/jobs:action` for all selected jobs. At a terminal, asks before.
-    async fn run(&self, printer: Printer, client: &Client, action: &str, body: String) -> Result<u8, Failure> {
+    async fn run(&self, printer: Printer, client: &Client, action: &str, body: String, consent: Consent) -> Result<u8, Failure> {
         self.filter.warn_of_unknown_names(client).await?;
         let asks = !self.dry_run && !self.yes && printer.can_ask();
         if asks {
@@ -389,6 +389,12 @@ impl BulkSelection {
             if result.matched > 0 && !printer.confirm(&question)? {
                 tell!("relais: nothing was changed");
                 return Ok(1);
+            }
+        } else if action == "retry" && !self.dry_run && !(consent.accepts_warnings && consent.accepts_original) {
+            let result: BulkResult = self.send(client, action, "{}".to_owned(), true).await?.json()?;
+            if let Some(flag) = consent.missing_flag(&result.warnings) {
+                continue_run::print_warnings(&result.warnings);
+                return Err(continue_run::refusal(flag));
             }
         }
         let response = self.send(client, action, body, self.dry_run).await?;

@@ -1,10 +1,12 @@
 //! Warnings about valid specs, as far as their text shows a likely mistake. The API adds those that depend
 //! on the time and on the cluster.
 
+use crate::FieldError;
+use relais_protocol::jobs::spec::JobSpec;
 use crate::job::raw::{RawRequires, RawRetry, RawSpec};
 use crate::json::Json;
 use crate::warning::Warning;
-use relais_formats::{Commit, Payload};
+use relais_formats::Payload;
 use relais_formats::{Record, RequestFields};
 use relais_protocol::access::document::SecretRef;
 use relais_protocol::jobs::kind::JobKind;
@@ -13,6 +15,8 @@ use relais_protocol::time::{duration_text, is_plain_number};
 
 /// Less memory than this is reserved only by mistake.
 const MEMORY_BYTES_MIN: u64 = 1 << 20;
+
+const LOOKBACK: &str = "/payload/from/since/lookback";
 
 /// The warnings about a spec. Most specs have none of the fields that can cause one.
 pub(super) fn of(raw: &RawSpec<'_>) -> Vec<Warning> {
@@ -23,28 +27,31 @@ pub(super) fn of(raw: &RawSpec<'_>) -> Vec<Warning> {
     retry.into_iter().chain(memory).chain(times).chain(secret_in_body(raw)).chain(rows_twice(raw)).collect()
 }
 
-/// A workflow judges a copy with `commit: run` together with its other steps.
 fn rows_twice(raw: &RawSpec<'_>) -> Option<Warning> {
     if raw.kind()? != JobKind::Copy {
         return None;
     }
     let Payload::Copy(copy) = Payload::parse(raw.payload?.get()).ok()? else { return None };
-    if !copy.has_lookback() || copy.commit() == Commit::Run || copy.delivers() {
+    if !copy.has_lookback() || copy.delivers() {
         return None;
     }
 
-    let detail = match copy.load() {
-        Some(load) if !load.upsert.is_empty() => return None,
-        Some(_) => {
-            "causes some rows to be read again, which would create duplicates in the table; add `upsert` with the table's \
-            key columns"
-        }
-        None => {
-            "causes some rows to be read again, so the exported files will contain duplicates; any program that reads those \
-             files must deduplicate the rows"
-        }
-    };
-    Some(Warning::new("/payload/from/since/lookback", detail))
+    let detail = "causes some rows to be read again, so the exported files will contain duplicates; any program that reads \
+        those files must deduplicate the rows";
+    copy.load().is_none().then(|| Warning::new(LOOKBACK, detail))
+}
+
+/// Returns the error of a copy outside a workflow that would append the same rows in each run.
+#[must_use]
+pub fn doubled_rows(spec: &JobSpec) -> Option<FieldError> {
+    if spec.kind() != JobKind::Copy {
+        return None;
+    }
+    let Payload::Copy(copy) = Payload::parse(&spec.payload).ok()? else { return None };
+    let detail = "causes some rows to be read again, which would create duplicates in the table; add `upsert` with the \
+        table's key columns";
+    let is_doubled = copy.has_lookback() && copy.load().is_some_and(|load| load.upsert.is_empty());
+    is_doubled.then(|| FieldError { pointer: LOOKBACK.to_owned(), detail: detail.to_owned() })
 }
 
 /// A body is sent as it is written, and some APIs have a field `secret` of their own. So this is no error.
@@ -65,7 +72,9 @@ fn secret_in_body(raw: &RawSpec<'_>) -> Option<Warning> {
 
 /// JavaScript counts in milliseconds.
 fn in_milliseconds(pointer: &str, text: &str) -> Option<Warning> {
-    let seconds: u64 = text.trim().parse().ok().filter(|number| *number >= 10_000 && number % 1_000 == 0)?;
+    // A smaller number of whole minutes, like 3000, is as likely to be meant.
+    let is_suspect = |number: &u64| number.is_multiple_of(1_000) && (*number >= 10_000 || !number.is_multiple_of(60));
+    let seconds: u64 = text.trim().parse().ok().filter(is_suspect)?;
     let (own, meant) = (duration_text(seconds.saturating_mul(1_000)), seconds / 1_000);
     let detail = format!("means {own}, because a plain number is in seconds; did you mean {meant}s?");
     Some(Warning::new(pointer, detail))

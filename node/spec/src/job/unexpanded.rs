@@ -3,11 +3,12 @@
 //! The job still succeeds with such text. With `{{ run.date }}` in a path, every night overwrites the same file, and with `$HOME` in
 //! `env`, a backup is deleted along with the job's temporary directory.
 
+use super::ValidSpec;
+use crate::FieldError;
 use super::code::code_positions;
 use crate::json::{Json, escaped};
 use crate::warning::Warning;
 use relais_protocol::jobs::kind::JobKind;
-use relais_protocol::jobs::spec::JobSpec;
 
 /// The names that an expression of a workflow can start with.
 const EXPRESSION_ROOTS: [&str; 6] = ["run", "params", "steps", "vars", "item", "index"];
@@ -50,11 +51,19 @@ pub fn warnings(
     search.found
 }
 
-/// Returns the warnings for the job of a schedule or a service.
-pub(crate) fn of_definition(job: &JobSpec) -> Vec<Warning> {
+/// Checks the job of a schedule or a service. Returns the errors, and adds warnings where the text may be meant literally:
+/// outside a workflow, only a command can escape it, by using a script.
+pub(crate) fn check_definition(job: &mut ValidSpec) -> Vec<FieldError> {
     // A payload that passed its checks can be parsed.
-    let payload = Json::parse(&job.payload).unwrap_or_default();
-    warnings(Some(job.kind()), &payload, Origin::Definition, &str::to_owned)
+    let payload = Json::parse(&job.spec.payload).unwrap_or_default();
+    let kind = job.spec.kind();
+    let found = warnings(Some(kind), &payload, Origin::Definition, &str::to_owned);
+
+    // Crontabs often have `PATH=$HOME/bin:…`, which only finds fewer programs.
+    let is_error = |found: &Warning| (kind == JobKind::Copy || kind.runs_program()) && found.pointer != "/payload/env/PATH";
+    let (errors, doubts): (Vec<_>, Vec<_>) = found.into_iter().partition(is_error);
+    job.warnings.extend(doubts);
+    errors.into_iter().map(|Warning { pointer, detail }| FieldError { pointer, detail }).collect()
 }
 
 struct Search<'a> {

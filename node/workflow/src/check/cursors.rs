@@ -1,7 +1,7 @@
-//! Rejects cursors that can't work, and warns about incremental copies that would lose or duplicate rows.
+//! Rejects cursors that can't work, and incremental copies that would lose or duplicate rows.
 
 use crate::definition::copy_step::{CommitPoint, CopyStep, End, StepCursor, Write};
-use crate::definition::staging::Load;
+use crate::definition::staging::{Load, cleaner_of};
 use crate::definition::{Step, Workflow};
 use crate::expression::template::paths_in;
 use relais_formats::{Answer, CopyFields, Mode};
@@ -14,6 +14,10 @@ const IF_LAST_SUCCESS: &str = ". This applies whenever `modified.since` is `last
 pub(super) fn check(workflow: &Workflow, step: &Step, errors: &mut FieldErrors) {
     let (Some(copy), Ok(at)) = (step.copy(), workflow.position(&step.name)) else { return };
     let load = Load { workflow, at, step, copy };
+    if copy.cursor.is_none() && copy.fields.cursor.is_given() && !copy.fields.cursor.name.is_given() {
+        let why = "this copy isn't incremental, so it has no cursor; add `since` to its source, or remove this field";
+        push(errors, &step.pointer("/payload/cursor"), why);
+    }
     check_name(load, errors);
     check_commit(load, errors);
     if copy.write == Write::Replace && erases_staged_rows(load) {
@@ -86,23 +90,35 @@ fn check_commit(Load { workflow, at, step, copy }: Load<'_>, errors: &mut FieldE
     push(errors, &step.pointer("/payload/cursor/commit"), &why);
 }
 
-pub(super) fn warnings(workflow: &Workflow) -> Vec<Warning> {
-    let mut warnings = Vec::new();
-    for (at, step) in workflow.steps.iter().enumerate() {
-        let Some(copy @ CopyStep { cursor: Some(cursor), .. }) = step.copy() else { continue };
-        let copy = Incremental { load: Load { workflow, at, step, copy }, cursor };
-        let of_commit = match cursor.commit {
-            CommitPoint::Unset => copy.unnamed_merge(),
-            CommitPoint::Step => None,
+fn incremental_copies(workflow: &Workflow) -> impl Iterator<Item = Incremental<'_>> {
+    workflow.steps.iter().enumerate().filter_map(move |(at, step)| {
+        let copy = step.copy()?;
+        Some(Incremental { load: Load { workflow, at, step, copy }, cursor: copy.cursor.as_ref()? })
+    })
+}
+
+pub(super) fn check_hazards(workflow: &Workflow, errors: &mut FieldErrors) {
+    for copy in incremental_copies(workflow).filter(|copy| !copy.load.copy.is_dry_run) {
+        let of_commit = match copy.cursor.commit {
+            CommitPoint::Unset => copy.emptied_table().or_else(|| copy.doubled_by_lookback()),
+            CommitPoint::Step => copy.doubled_by_lookback(),
+            CommitPoint::Consumers => {
+                copy.unclear_consumer().or_else(|| copy.cursor.has_lookback.then(|| copy.doubled_rows()).flatten())
+            }
             CommitPoint::Run | CommitPoint::After(_) => {
                 copy.stuck_cursor().or_else(|| copy.early_commit()).or_else(|| copy.doubled_rows())
             }
         };
-        let details = of_commit.into_iter().chain(copy.shared_cursor()).chain(copy.moved_files());
         let doubt = if copy.load.copy.may_be_full() { IF_LAST_SUCCESS } else { "" };
-        warnings.extend(details.map(|detail| Warning::new(&step.pointer("/payload"), detail + doubt)));
+        for detail in of_commit.into_iter().chain(copy.shared_cursor()).chain(copy.moved_files()) {
+            push(errors, &copy.load.step.pointer("/payload"), &(detail + doubt));
+        }
     }
-    warnings
+}
+
+pub(super) fn warnings(workflow: &Workflow) -> Vec<Warning> {
+    let warning = |copy: Incremental<'_>| Some(Warning::new(&copy.load.step.pointer("/payload"), copy.needless_commit()?));
+    incremental_copies(workflow).filter_map(warning).collect()
 }
 
 struct Incremental<'a> {
@@ -119,29 +135,41 @@ impl Incremental<'_> {
         self.load.workflow.advise_named_merge(self.load.at, self.load.copy)
     }
 
-    /// Warns about a copy without `commit` whose data doesn't outlast a failed run.
-    fn unnamed_merge(&self) -> Option<String> {
-        let Load { workflow, at, copy, .. } = self.load;
-        let runs_after_failure = |other: &&Step| !other.before[at] || other.cleans_up();
-        let cleaner = workflow.steps.iter().filter(runs_after_failure).find(|other| other.visibly_empties(copy));
+    /// A wrong guess either loses data or repeats a booking.
+    fn unclear_consumer(&self) -> Option<String> {
+        let names: Vec<&str> = self.load.consumers().map(|at| self.load.workflow.steps[at].name.as_str()).collect();
+        (names.len() > 1).then(|| {
+            format!(
+                "the cursor must not advance until the copied data is processed, but it's unclear whether `{}` does that; {}",
+                names[..names.len().min(5)].join("` or `"),
+                self.advice()
+            )
+        })
+    }
 
-        let cause = match cleaner {
-            Some(other) if copy.is_load() => format!("`{}` empties the destination table on every run", other.name),
-            _ if self.later().next().is_none() => return None,
-            _ if copy.write == Write::Replace => "each run replaces the rows in the destination table".to_owned(),
-            _ if copy.target.is_artifact => "the copied files are only available to steps in the same run".to_owned(),
-            _ => return None,
-        };
-        Some(format!("{cause}, so the data may be lost if a later step fails; {}", self.advice()))
+    fn emptied_table(&self) -> Option<String> {
+        let cleaner = cleaner_of(&self.load.workflow.steps, self.load.at)?;
+        Some(format!(
+            "`{}` empties the destination table on every run, but no later step uses the rows, so they may be lost; merge \
+             them in this workflow, or add `cursor: {{commit: step}}` if only the newest rows matter",
+            cleaner.name
+        ))
+    }
+
+    fn doubled_by_lookback(&self) -> Option<String> {
+        let Load { copy, .. } = self.load;
+        let may_be_staged = self.load.has_consumers() || self.load.preparers().next().is_some();
+        let is_doubled = self.cursor.has_lookback && copy.is_load() && copy.write == Write::Append && !may_be_staged;
+        is_doubled.then(|| "`lookback` re-reads rows, which would be loaded twice; add `upsert` with the table's key columns".to_owned())
+    }
+
+    fn needless_commit(&self) -> Option<&'static str> {
+        let why = "no step follows this copy, so its cursor advances without waiting for parent or downstream \
+            workflows; move the steps that use the data into this workflow";
+        (self.load.copy.defers_commit() && self.later().next().is_none()).then_some(why)
     }
 
     fn stuck_cursor(&self) -> Option<String> {
-        if self.later().next().is_none() {
-            let why = "no step follows this copy, so its cursor advances without waiting for parent or downstream \
-                workflows; move the steps that use the data into this workflow";
-            return Some(why.to_owned());
-        }
-
         let consumers: Vec<&Step> = self.load.consumers().map(|at| &self.load.workflow.steps[at]).collect();
         let optional = consumers.iter().find(|step| step.has_condition() || step.tolerates_failure())?;
         (self.cursor.commit == CommitPoint::Run && consumers.len() > 1).then(|| {
@@ -154,7 +182,7 @@ impl Incremental<'_> {
         })
     }
 
-    /// Warns if the named merge only passes the rows on to a second staging table.
+    /// Finds a named merge that only passes the rows on to a second staging table.
     fn early_commit(&self) -> Option<String> {
         let steps = &self.load.workflow.steps;
         let merge = self.load.named_merge()?;
@@ -218,11 +246,11 @@ impl Incremental<'_> {
         let is_dated =
             has_placeholder || paths_in(&path.into()).iter().any(|read| read[0] == "run" || read[0] == "steps");
 
-        (self.cursor.has_lookback || is_dated && self.load.copy.reads_rows).then(|| {
-            format!(
-                "{}, so they end up in two files; any program that reads those files must deduplicate the rows",
-                self.cause_of_repeat()
-            )
+        // With `lookback`, the author has asked for files that overlap.
+        (is_dated && self.load.copy.reads_rows && !self.cursor.has_lookback).then(|| {
+            "rows from a failed run are read again, so they would end up in two directories; write them to one directory, \
+             or use `commit: step`"
+                .to_owned()
         })
     }
 
@@ -248,17 +276,22 @@ impl Incremental<'_> {
         let chosen_by = if copy.reads_rows { copy.ends.clone() } else { copy.target.table.as_str().into() };
 
         let told_apart = paths_in(&copy.cursor_name().map_or_else(|| copy.ends.clone(), Json::from));
+        // A date bounds the rows of a run, and doesn't choose a set of its own.
+        let is_date = |path: &[String]| {
+            let param = workflow.params.iter().find(|param| path[0] == "params" && path.get(1) == Some(&param.name));
+            param.is_some_and(|param| param.is_date())
+        };
         // One field of an item stands for the whole item.
         let is_told_apart =
             |path: &Vec<String>| told_apart.iter().any(|own| own == path || own[0] == "item" && path[0] == "item");
-        let value = workflow.values_behind(step, &chosen_by).into_iter().find(|path| !is_told_apart(path))?.join(".");
+        let value = workflow.values_behind(step, &chosen_by).into_iter().find(|path| !is_told_apart(path) && !is_date(path))?.join(".");
 
         let advice = match copy.cursor_name() {
             Some(_) => format!("include `${{{{ {value} }}}}` in the cursor's name"),
-            None => format!("add `{}`", workflow.cursor_line(step, copy, "")),
+            None => format!("add `{}`", workflow.cursor_line(step, copy)),
         };
         Some(format!(
-            "all values of `{value}` share one cursor, so a run with one value skips data that was already read for a \
+            "all values of `{value}` would share one cursor, so a run with one value would skip data that was already read for a \
              different value; {advice}"
         ))
     }

@@ -1,10 +1,9 @@
-//! Finds placeholders in steps that nothing will expand. They are errors where the text can hardly be meant literally.
+//! Rejects placeholders in steps that nothing will expand.
 
 use super::fields::ERRORS_MAX;
 use super::other_tools;
 use crate::definition::Step;
 use crate::expression::template::replace_expressions;
-use relais_protocol::jobs::kind::JobKind;
 use relais_spec::Warning;
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::job::unexpanded::{self, Origin};
@@ -14,8 +13,7 @@ pub(super) fn check(steps: &[Step], errors: &mut FieldErrors) {
     for step in steps {
         if let Some(why) = of_other_tool(&step.written_job().payload) {
             push(errors, &format!("/steps/{}", step.name), &why);
-        } else if step.kind().job_kind() == Some(JobKind::Copy) {
-            // Here it would become the name of a folder, or match no file.
+        } else if errors.len() < ERRORS_MAX {
             of_step(step).iter().for_each(|found| push(errors, &found.pointer, &found.detail));
         }
     }
@@ -32,17 +30,6 @@ fn of_other_tool(value: &Json) -> Option<String> {
     let mut parts = value.items().chain(value.members().map(|(_, member)| member));
     let in_text = value.as_str().and_then(|text| other_tools::placeholder_in(&without_expressions(&text)));
     in_text.or_else(|| parts.find_map(|part| of_other_tool(&part)))
-}
-
-pub(super) fn warnings(steps: &[Step]) -> Vec<Warning> {
-    let mut warnings: Vec<Warning> = Vec::new();
-    for warning in steps.iter().flat_map(of_step) {
-        // A value in the defaults is found with each step.
-        if warnings.len() < ERRORS_MAX && !warnings.contains(&warning) {
-            warnings.push(warning);
-        }
-    }
-    warnings
 }
 
 fn of_step(step: &Step) -> Vec<Warning> {

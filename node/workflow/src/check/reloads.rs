@@ -1,4 +1,4 @@
-//! Warns if a file that has started a run can start a second one: because a step puts it into the watched folder again, or
+//! Checks whether a file that has started a run can start a second one: because a step puts it into the watched folder again, or
 //! because the workflow now watches other files. A scan knows a file by its path below the root of the connection.
 
 use super::watch::{as_folder, reads_param};
@@ -7,13 +7,13 @@ use crate::expression::template::{Place, Text};
 use crate::expression::{Fuel, Scope};
 use relais_formats::{Answer, CommandFields, FilterFields, Mode, Record, ScanSpec};
 use relais_protocol::workflows::watch::Watch;
-use relais_spec::Warning;
+use relais_spec::FieldError;
 use relais_spec::json::Json;
 use std::collections::BTreeMap;
 
 /// The words by which a script or a command shows that it moves or copies a file.
 const MOVES: [&str; 5] = ["mv", "cp", "move", "moveto", "rename"];
-const LEAVE_OUT_OLD_FILES: &str = "to skip files that were already loaded, set `modified.since` to the current time";
+const LEAVE_OUT_OLD_FILES: &str = "set `modified.since` to the current time to skip the existing files, or to an earlier time to include them";
 
 /// Returns the root of the connection with a name, as a text that ends with `/`. The root of a local folder is its path.
 type Roots<'a> = &'a dyn Fn(&str) -> String;
@@ -40,31 +40,31 @@ impl<'a> WatchedFolder<'a> {
         Some(Self { watch, scan, patterns: fields.filter, root, place })
     }
 
-    /// Warns of the steps that put files into it.
+    /// Returns an error for each step that puts files into it.
     #[must_use]
-    pub fn warnings_of_steps(&self, workflow: &Workflow, roots: Roots<'_>) -> Vec<Warning> {
+    pub fn errors_of_steps(&self, workflow: &Workflow, roots: Roots<'_>) -> Vec<FieldError> {
         let fuel = Fuel::default();
         let file = self.sample_file();
-        let warning = |step: &Step| match step.kind() {
+        let error = |step: &Step| match step.kind() {
             StepKind::Copy if self.takes(&self.target_of(step, &file, roots, &fuel)?) => {
-                let detail = "this is inside the watched folder, so the copied file will trigger another run; choose \
+                let detail = "this is inside the watched folder, so the copied file would trigger another run; choose \
                     another folder, or add `exclude` or `recursive: false` to `on.files`";
-                Some(Warning::new(&step.pointer("/payload/to"), detail))
+                Some(error_at(&step.pointer("/payload/to"), detail))
             }
             kind if kind.runs_program() && !workflow.has_chosen_folders && self.may_move_file(step) => {
                 let detail = "if this step puts the file in a subfolder of the watched folder, the file will trigger \
-                    another run; add `recursive: false` or `exclude` to `on.files`, or set `recursive: true` to \
-                    silence this warning";
-                Some(Warning::new(&step.pointer("/payload/command"), detail))
+                    another run; add `recursive: false` or `exclude` to `on.files`, or set `recursive: true` if \
+                    the step doesn't do that";
+                Some(error_at(&step.pointer("/payload/command"), detail))
             }
             _ => None,
         };
-        workflow.steps.iter().filter_map(warning).collect()
+        workflow.steps.iter().filter_map(error).collect()
     }
 
-    /// Warns if it has files that the stored version of its workflow has known under another path, or has left out.
+    /// Returns an error if it has files that the stored version of its workflow has known under another path, or has left out.
     #[must_use]
-    pub fn warning_of_change(&self, before: &WatchedFolder<'_>) -> Option<Warning> {
+    pub fn error_of_change(&self, before: &WatchedFolder<'_>) -> Option<FieldError> {
         if self.scan.since > before.scan.since {
             return None;
         }
@@ -86,21 +86,21 @@ impl<'a> WatchedFolder<'a> {
         } else {
             return None;
         };
-        Some(Warning::new(
+        Some(error_at(
             &format!("/on/files{field}"),
-            format!("{cause}. Each of these files will trigger a run; {LEAVE_OUT_OLD_FILES}"),
+            format!("{cause}. Each of these files would trigger a run; {LEAVE_OUT_OLD_FILES}"),
         ))
     }
 
-    /// Warns a new workflow that may be `other` under a new name.
+    /// Returns an error for a new workflow that may be `other` under a new name.
     #[must_use]
-    pub fn warning_of_twin(&self, other: &WatchedFolder<'_>) -> Option<Warning> {
+    pub fn error_of_twin(&self, other: &WatchedFolder<'_>) -> Option<FieldError> {
         let has_same_files = self.place == other.place && self.patterns.include.json() == other.patterns.include.json();
         (has_same_files && self.scan.since <= other.scan.since).then(|| {
             let name = &other.watch.workflow;
             let cause =
-                format!("this new workflow will also run for files that were already processed by workflow `{name}`");
-            Warning::new("/on/files", format!("{cause}; {LEAVE_OUT_OLD_FILES}"))
+                format!("this new workflow would also run for files that were already processed by workflow `{name}`");
+            error_at("/on/files", format!("{cause}; {LEAVE_OUT_OLD_FILES}"))
         })
     }
 
@@ -144,6 +144,10 @@ impl<'a> WatchedFolder<'a> {
         command.json().items().any(|word| moves(&word.as_str().unwrap_or_default()))
             && reads_param(&payload, &self.watch.param)
     }
+}
+
+fn error_at(pointer: &str, detail: impl Into<String>) -> FieldError {
+    FieldError { pointer: pointer.to_owned(), detail: detail.into() }
 }
 
 /// Returns a name that a usual pattern matches.

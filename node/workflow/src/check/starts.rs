@@ -112,18 +112,16 @@ pub(super) fn check_hook(fields: &Json, params: &[Param], errors: &mut FieldErro
     }
 }
 
-/// Warns of expressions in the parameters of a schedule or a watched folder. Variables are already put in.
-pub(super) fn warnings(on: &Json) -> Vec<Warning> {
-    const DETAIL: &str = "is passed as literal text, because expressions here can only read `vars`; move the \
+/// Rejects expressions in the parameters of a schedule or a watched folder. Variables are already put in.
+pub(super) fn check_literal_params(on: &Json, errors: &mut FieldErrors) {
+    const DETAIL: &str = "would be passed as literal text, because expressions here can only read `vars`; move the \
         expression into the step that uses the value";
 
-    let mut warnings = Vec::new();
     for start in ["schedule", "files"] {
         let values = on.get(start).get("params");
         for (name, _) in values.members().filter(|(_, value)| value.text().contains(OPEN)).take(ERRORS_MAX) {
             let pointer = member_pointer(&format!("/on/{start}/params"), &name);
-            warnings.push(Warning::new(&pointer, DETAIL.to_owned()));
+            push(errors, &pointer, DETAIL);
         }
     }
-    warnings
 }

@@ -1,24 +1,31 @@
-//! Warns if a new version of a workflow would start a cursor anew, or take that of another workflow.
+//! Rejects a new version of a workflow that would copy old data again, or take the cursor of another workflow.
 
 use super::store::Cursor;
 use crate::definition::Workflow;
+use crate::definition::copy_step::Write;
 use crate::definition::staging::Load;
 use crate::run::state::Source;
 use crate::run::versions::Versions;
 use relais_protocol::jobs::spec::JobSpec;
 use relais_spec::Warning;
+use relais_spec::fields::{FieldErrors, push};
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Compares a workflow with those stored workflows that the caller may see.
-pub fn warnings_of_change(
+/// Compares a workflow with those stored workflows that the caller may see. Returns a warning for each step whose next run will
+/// ask where to continue.
+///
+/// # Errors
+/// Says which steps would copy data twice or skip it.
+pub fn review_change(
     source: &impl Source,
     versions: &Versions,
     new: &Workflow,
     is_visible: impl Fn(&JobSpec) -> bool,
-) -> Vec<Warning> {
+) -> Result<Vec<Warning>, FieldErrors> {
     if copies(new).next().is_none() {
-        return Vec::new();
+        return Ok(Vec::new());
     }
     let stored = |name: &str| {
         let spec = source.ledger().workflow(name).map(|stored| stored.job.clone()).filter(&is_visible)?;
@@ -26,7 +33,11 @@ pub fn warnings_of_change(
     };
     let old = stored(&new.name);
 
-    let mut warnings = Vec::new();
+    let (mut warnings, mut errors) = (Vec::new(), Vec::new());
+    let cursors = LazyCell::new(|| stored_cursors(source));
+    let has_cursor = |workflow: &Workflow, step: &str| {
+        cursors.iter().any(|cursor| cursor.definition.as_ref() == Some(&workflow.name) && cursor.step.as_deref() == Some(step))
+    };
     let mut others = None;
     for load in copies(new) {
         if old.iter().flat_map(|old| copies(old)).any(|before| shares_cursor(before, load)) {
@@ -34,17 +45,22 @@ pub fn warnings_of_change(
         }
 
         let others: &Vec<Arc<Workflow>> = others.get_or_insert_with(|| {
-            workflows_with_cursors(source)
-                .iter()
-                .filter(|name| **name != new.name)
-                .filter_map(|name| stored(name))
-                .collect()
+            let names: BTreeSet<&String> = cursors.iter().filter_map(|cursor| cursor.definition.as_ref()).collect();
+            names.into_iter().filter(|name| **name != new.name).filter_map(|name| stored(name)).collect()
         });
-        let of_others = others.iter().find_map(|other| of_twin(load, other));
-        let details = old.iter().filter_map(|old| of_edit(load, old, new)).chain(of_others);
-        warnings.extend(details.map(|detail| Warning::new(&load.step.pointer("/payload"), detail)));
+        let pointer = load.step.pointer("/payload");
+        if let Some(why) = others.iter().find_map(|other| of_twin(load, other)) {
+            push(&mut errors, &pointer, &why);
+        }
+
+        let before = old.as_ref().and_then(|old| predecessor(load, old, new));
+        let Some(before) = before.filter(|before| has_cursor(before.workflow, &before.step.name)) else { continue };
+        match of_edit(before, load) {
+            Ok(advice) => warnings.extend(advice.map(|detail| Warning::new(&pointer, detail))),
+            Err(why) => push(&mut errors, &pointer, &why),
+        }
     }
-    warnings
+    if errors.is_empty() { Ok(warnings) } else { Err(errors) }
 }
 
 fn copies(workflow: &Workflow) -> impl Iterator<Item = Load<'_>> {
@@ -54,9 +70,9 @@ fn copies(workflow: &Workflow) -> impl Iterator<Item = Load<'_>> {
     })
 }
 
-fn workflows_with_cursors(source: &impl Source) -> BTreeSet<String> {
+fn stored_cursors(source: &impl Source) -> Vec<Cursor> {
     let ledger = source.ledger();
-    Cursor::slots(&ledger).filter_map(|slot| Cursor::find(&ledger, slot).ok()??.definition).collect()
+    Cursor::slots(&ledger).filter_map(|slot| Cursor::find(&ledger, slot).ok()?).filter(|cursor| !cursor.is_replaced()).collect()
 }
 
 fn has_same_ends(one: Load<'_>, other: Load<'_>) -> bool {
@@ -68,51 +84,52 @@ fn shares_cursor(one: Load<'_>, other: Load<'_>) -> bool {
     first == second && (first.is_some() || has_same_ends(one, other))
 }
 
-fn of_edit(load: Load<'_>, old: &Workflow, new: &Workflow) -> Option<String> {
+/// Returns the step of the old version that this one replaces.
+fn predecessor<'a>(load: Load<'_>, old: &'a Workflow, new: &Workflow) -> Option<Load<'a>> {
     let left_behind = || copies(old).filter(|before| !copies(new).any(|now| shares_cursor(*before, now)));
-    let renamed = || left_behind().find(|before| new.position(&before.step.name).is_err());
-    let before = left_behind().find(|before| before.step.name == load.step.name).or_else(renamed)?;
+    let is_renamed = |before: &Load<'_>| new.position(&before.step.name).is_err() && before.copy.target == load.copy.target;
+    left_behind().find(|before| before.step.name == load.step.name).or_else(|| left_behind().find(is_renamed))
+}
 
-    let anew = "so the next run will copy old data again";
-    let keep_step = format!("let step `{}` run one more time before you rename it", before.step.name);
+fn of_edit(before: Load<'_>, load: Load<'_>) -> Result<Option<String>, String> {
     let column = |load: Load<'_>| load.copy.cursor.as_ref().map(|cursor| cursor.column.clone());
     let table =
         |load: Load<'_>| load.copy.source.table.rsplit('.').find(|name| !name.is_empty()).map(str::to_lowercase);
     let has_other_table = table(before).zip(table(load)).is_some_and(|(old, new)| old != new);
+    let has_same_target = before.copy.target == load.copy.target;
 
     match (before.copy.cursor_name(), load.copy.cursor_name()) {
-        (Some(name), _) => Some(format!(
-            "after this edit, the step no longer uses cursor `{name}`, {anew}; to keep the current position, don't \
-             change the cursor's name"
+        (Some(name), _) if has_same_target && !has_other_table => Err(format!(
+            "after this edit, the step would no longer use the cursor `{name}`, so it would copy old data again; keep that \
+             name. To start over, or from `since.after`, first remove the old cursor with `relais cursors delete`"
         )),
-        _ if has_other_table || column(before) != column(load) => Some(format!(
-            "changing the table or column resets the cursor, {anew}; to start from a later point, set `since.after`"
-        )),
-        (None, None) => {
-            let line = new.cursor_line(load.step, load.copy, "");
-            let also = if before.step.name == load.step.name { String::new() } else { format!(", and {keep_step}") };
-            Some(format!(
-                "this edit resets the cursor, {anew}; to keep the current position, add `{line}` before the next run{also}"
-            ))
+        (None, None) if before.step.name == load.step.name => {
+            let is_staged = load.copy.target.is_artifact || load.copy.is_load() && load.copy.defers_commit();
+            let is_other_data = has_other_table || column(before) != column(load) || !has_same_target && !is_staged;
+            Ok(is_other_data.then(|| {
+                "the table, the column or the destination has changed, so the next run may stop and ask where to continue; \
+                 decide that now with `relais cursors set` or `relais cursors reset`"
+                    .to_owned()
+            }))
         }
-        (None, Some(_)) if before.step.name == load.step.name || has_same_ends(before, load) => None,
-        (None, Some(_)) => {
-            Some(format!("this edit resets the cursor, {anew}; to keep the current position, {keep_step}"))
-        }
+        _ => Ok(None),
     }
 }
 
 fn of_twin(load: Load<'_>, other: &Workflow) -> Option<String> {
     let workflow = &other.name;
+    // Each run gets its own artifacts, and an upsert changes nothing the second time.
+    let is_harmless = load.copy.target.is_artifact || load.copy.write == Write::Upsert;
     copies(other).find_map(|twin| match twin.copy.cursor_name() {
-        None if has_same_ends(twin, load) => Some(format!(
-            "this step will copy data that workflow `{workflow}` has already copied. If you are renaming that \
-             workflow, add `{}` to its old definition first. Run the old workflow once, then add the same line to this step",
-            other.cursor_line(twin.step, twin.copy, "")
+        None if has_same_ends(twin, load) && load.copy.cursor_name().is_none() && !is_harmless => Some(format!(
+            "this step would copy data that workflow `{workflow}` has already copied. If you are renaming that \
+             workflow, add `{}` to its old definition first. Run the old workflow once, then add the same line to this \
+             step. To copy everything again, give this cursor any other name",
+            other.cursor_line(twin.step, twin.copy)
         )),
         Some(name) if twin.step.queue == load.step.queue && shares_cursor(twin, load) && !has_same_ends(twin, load) => Some(format!(
             "workflow `{workflow}` uses cursor `{name}` for a different source or destination, so each workflow would \
-             skip data that the other has read; choose another cursor name, unless you are replacing that workflow"
+             skip data that the other has read; choose another cursor name, or delete that workflow first"
         )),
         _ => None,
     })

@@ -83,12 +83,12 @@ fn add(
     found: &mut BTreeMap<String, (Cursor, Position)>,
 ) -> Result<(), String> {
     let Ok(Payload::Copy(spec)) = Payload::parse(&job.spec.payload) else { return Ok(()) };
-    if !spec.is_incremental() || spec.dry_run || spec.cursor.is_some() {
+    if !spec.is_incremental() || spec.dry_run || spec.cursor_name().is_some() {
         return Ok(());
     }
     // The job of an earlier round can belong to a step that its run no longer has.
     let Ok(user) = User::of(source, versions, job, &spec) else { return Ok(()) };
-    let Some(cursor) = user.unnamed(&source.ledger())? else { return Ok(()) };
+    let Some(cursor) = user.labelled(&source.ledger())? else { return Ok(()) };
 
     let (cursor, position) = found.entry(cursor.name.clone()).or_insert((cursor, Position::default()));
     user.note_use(cursor);

@@ -2,13 +2,14 @@
 
 use super::store::{Cursor, Pending, Position, new_key, pending_id, position_id, put, read, remove, seen_id};
 use super::unconsumed;
+use super::user::User;
+use crate::definition::copy_step::CommitPoint;
 use crate::definition::staging::Load;
 use crate::definition::{Step, Workflow};
 use crate::run::consumption::Consumption;
 use crate::run::locks;
 use crate::run::state::{Source, each_job_of, item_of};
 use crate::run::versions::Versions;
-use relais_core::ledger::Ledger;
 use relais_formats::{Commit, CopyTask, Payload, STAMP};
 use relais_protocol::jobs::job::Job;
 use relais_protocol::jobs::state::JobState;
@@ -75,16 +76,20 @@ fn position_after(task: &CopyTask, result: &Value) -> Position {
 }
 
 /// Returns the cursor of a successful copy and the position that it has reached, if that is still pending.
-fn pending_of(ledger: &Ledger, job: &Job) -> Result<Option<(Cursor, Pending)>, String> {
+fn pending_of(source: &impl Source, versions: &Versions, job: &Job) -> Result<Option<(Cursor, Pending)>, String> {
     let Ok(Payload::Copy(copy)) = Payload::parse(&job.spec.payload) else { return Ok(None) };
-    let Some(named) = copy.cursor else { return Ok(None) };
+    let cursors = match copy.cursor_name() {
+        _ if copy.commit() == Commit::Step => return Ok(None),
+        Some(name) => Cursor::all_named(&source.ledger(), name)?,
+        None => Vec::from_iter(User::of(source, versions, job, &copy)?.stored_cursor(&source.ledger())?),
+    };
 
     // An attempt that was given up may have read further than the one whose rows the run has used.
     let is_own = |pending: &Pending| {
         pending.position.job == Some(job.id.to_string()) && job.ended_by.map(|fence| fence.0) == Some(pending.fence)
     };
-    for cursor in Cursor::all_named(ledger, &named.name)? {
-        if let Some(pending) = read(ledger, &pending_id(&cursor.key))?.filter(is_own) {
+    for cursor in cursors {
+        if let Some(pending) = read(&source.ledger(), &pending_id(&cursor.key))?.filter(is_own) {
             return Ok(Some((cursor, pending)));
         }
     }
@@ -98,27 +103,31 @@ pub(crate) fn settle(
     versions: &Versions,
     run: &Job,
     load: Load<'_>,
+    has_run_succeeded: bool,
 ) -> Result<Vec<Record>, String> {
     let mut records = Vec::new();
-    let is_load_undisturbed = run.round_of(&load.step.name) >= locks::undisturbed_since(run);
-    if !is_load_undisturbed || run.reused_from(&load.step.name).is_some() {
+    let first_valid_round = if load.awaits_use_of_artifacts() { 0 } else { locks::undisturbed_since(run) };
+    if run.round_of(&load.step.name) < first_valid_round || run.reused_from(&load.step.name).is_some() {
         return Ok(records);
     }
 
     let consumption = Consumption::read(source, versions, run, load, load.named_merge())?;
     each_job_of(source, run, load.step, |job| {
-        if job.state != JobState::Succeeded || consumption.of(item_of(&job).map(|(_, item)| item)).missing.is_some() {
+        let tally = consumption.of(item_of(&job).map(|(_, item)| item));
+        // The steps that such a run left out were optional, and the others must not get the data again.
+        let is_enough = has_run_succeeded && tally.used_by.is_some() && load.copy.commit() == Some(&CommitPoint::Consumers);
+        if job.state != JobState::Succeeded || tally.missing.is_some() && !is_enough {
             return Ok(());
         }
         records.extend(unconsumed::close_batch(source, versions, &job)?);
 
-        let ledger = source.ledger();
-        let Some((Cursor { key, .. }, pending)) = pending_of(&ledger, &job)? else { return Ok(()) };
-        let is_unmoved = pending.version == ledger.next_version(&position_id(&key));
-        if is_unmoved && !run.is_trial() && pending.round >= locks::undisturbed_since(run) {
-            records.extend(pending.seen.map(|text| put(seen_id(&key), text, None)));
-            records.push(pending.position.record(&key, None));
-            records.push(remove(pending_id(&key)));
+        let Some((cursor, pending)) = pending_of(source, versions, &job)? else { return Ok(()) };
+        let (key, owner) = (&cursor.key, cursor.owner());
+        let is_unmoved = pending.version == source.ledger().next_version(&position_id(key));
+        if is_unmoved && !run.is_trial() && pending.round >= first_valid_round {
+            records.extend(pending.seen.map(|text| put(seen_id(key), text, owner)));
+            records.push(pending.position.record(key, owner));
+            records.push(remove(pending_id(key)));
         }
         Ok(())
     })?;
@@ -128,7 +137,7 @@ pub(crate) fn settle(
 /// Returns the warnings of a run's incremental loads, and says which of its cursors have stayed behind.
 #[must_use]
 pub fn warnings(source: &impl Source, workflow: &Workflow, run: &Job) -> Vec<String> {
-    let mut found = BTreeSet::new();
+    let (mut found, versions) = (BTreeSet::new(), Versions::default());
     for load in workflow.loads().filter(|load| load.copy.cursor.is_some() && run.reused_from(&load.step.name).is_none())
     {
         let mut add =
@@ -137,7 +146,7 @@ pub fn warnings(source: &impl Source, workflow: &Workflow, run: &Job) -> Vec<Str
         let read = each_job_of(source, run, load.step, |job| {
             let result = Json::parse(job.result.as_deref().unwrap_or("null")).map_err(|error| error.to_string())?;
             result.get("warning").as_str().map(|text| add(text.into_owned()));
-            explain_pending(source, run, load, &mut consumption, &job)?.map(&mut add);
+            explain_pending(source, &versions, run, load, &mut consumption, &job)?.map(&mut add);
             Ok(())
         });
         read.err().map(add);
@@ -149,12 +158,13 @@ pub fn warnings(source: &impl Source, workflow: &Workflow, run: &Job) -> Vec<Str
 #[must_use]
 pub fn why_not_moved(source: &impl Source, workflow: &Workflow, run: &Job, step: &Step, job: &Job) -> Option<String> {
     let load = workflow.load_at(workflow.position(&step.name).ok()?)?;
-    explain_pending(source, run, load, &mut None, job).unwrap_or_else(Some)
+    explain_pending(source, &Versions::default(), run, load, &mut None, job).unwrap_or_else(Some)
 }
 
 /// `consumption` is read on first use, and shared between the items of a step.
 fn explain_pending(
     source: &impl Source,
+    versions: &Versions,
     run: &Job,
     load: Load<'_>,
     consumption: &mut Option<Consumption>,
@@ -163,12 +173,12 @@ fn explain_pending(
     if run.state != JobState::Succeeded || !load.copy.defers_commit() {
         return Ok(None);
     }
-    let Some((cursor, _)) = pending_of(&source.ledger(), job)?.filter(|(_, pending)| !pending.is_empty) else {
+    let Some((cursor, _)) = pending_of(source, versions, job)?.filter(|(_, pending)| !pending.is_empty) else {
         return Ok(None);
     };
     let consumption = match consumption {
         Some(known) => known,
-        None => consumption.insert(Consumption::read(source, &Versions::default(), run, load, load.named_merge())?),
+        None => consumption.insert(Consumption::read(source, versions, run, load, load.named_merge())?),
     };
 
     let mut advice = String::new();

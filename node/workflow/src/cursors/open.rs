@@ -3,14 +3,14 @@
 use super::adoption::{self, Past};
 use super::ownership::Lookup;
 use super::schedules::position_of;
-use super::store::{Cursor, Position, cursor_id, free_slot, new_key, position_id, put, seen_id};
+use super::store::{Cursor, Position, cursor_id, free_slot, is_default_name, new_key, position_id, put, seen_id};
 use super::unconsumed;
 use super::user::User;
 use crate::definition::copy_step::CopyStep;
 use crate::run::state::Source;
 use crate::run::versions::Versions;
 use relais_core::ledger::Ledger;
-use relais_formats::{Commit, CopySpec, CopyTask, CursorTask};
+use relais_formats::{Commit, CopySpec, CopyTask, CursorTask, End};
 use relais_protocol::jobs::job::Job;
 use relais_protocol::record::Record;
 
@@ -33,16 +33,17 @@ impl Opened {
         })
     }
 
-    /// Returns whether a trial leaves a named cursor alone, because real runs may have another target and need the same data.
-    fn bypass(&mut self, ledger: &Ledger, trial: &User<'_>) -> Result<bool, String> {
-        if !self.cursor.is_named() {
-            return Ok(false);
-        }
+    /// Returns whether a copy has moved the cursor since it was created or set.
+    fn has_moved(&self) -> bool {
+        self.position.as_ref().is_some_and(|at| at.set_by.is_none() && at.submitted_at.0 > 0)
+    }
 
+    /// Returns whether a trial leaves a cursor alone, because real runs may have another target and need the same data.
+    fn bypass(&mut self, ledger: &Ledger, trial: &User<'_>) -> Result<bool, String> {
         let target = trial.describe(Cursor::default()).target;
         if target == self.cursor.target {
             // The first real run gets the same key for the same table, so it finds the position of the trial's load there.
-            return Ok(Cursor::find(ledger, self.cursor.slot())?.is_none());
+            return Ok(Cursor::find(ledger, self.cursor.slot())?.is_none() && (self.cursor.is_named() || !self.has_moved()));
         }
 
         // The other table can lie in the same database, beside the position of the real runs.
@@ -54,12 +55,12 @@ impl Opened {
     }
 }
 
-/// Names the cursor of a step or of a copy with `cursor`. Two jobs with the same one must not copy at the same time.
+/// Names the cursor of a step, or of a copy that has chosen a name. Two jobs with the same one must not copy at the same time.
 #[must_use]
 pub fn name_of(source: &impl Source, versions: &Versions, job: &Job, spec: &CopySpec) -> Option<String> {
-    match &spec.cursor {
-        Some(cursor) => Some(cursor.name.clone()),
-        None => job.role().step().and_then(|_| User::of(source, versions, job, spec).ok()?.first_key),
+    match spec.cursor_name() {
+        Some(name) => Some(name.to_owned()),
+        None => job.role().step().and_then(|_| User::of(source, versions, job, spec).ok()?.default_name),
     }
 }
 
@@ -86,16 +87,24 @@ pub fn open(
     let ledger = source.ledger();
     let mut changes = Vec::new();
 
-    let mut opened = match (&spec.cursor, user.unnamed(&ledger)?) {
-        (Some(named), _) => match user.look_up(&ledger, &named.name)? {
+    let default_name = user.default_name.as_ref().filter(|_| user.first_key.is_some() && user.has_stored_definition(&ledger));
+    let mut opened = match (spec.cursor_name(), default_name) {
+        (Some(name), _) => match user.look_up(&ledger, name)? {
             Lookup::Found(cursor) => Opened::read(&ledger, *cursor)?,
-            Lookup::New => create(&ledger, &user, &named.name, &mut changes)?,
-            Lookup::Unclear => create_undecided(&ledger, &user, &named.name)?,
+            Lookup::New => create(&ledger, &user, name, &mut changes)?,
+            Lookup::Unclear => create_undecided(&ledger, &user, name)?,
         },
-        (None, Some(unnamed)) => Opened::read(&ledger, user.stored_cursor(&ledger)?.unwrap_or(unnamed))?,
+        (None, Some(name)) => match user.stored_cursor(&ledger)? {
+            Some(cursor) if cursor.is_named() || is_default_name(&cursor.name) => Opened::read(&ledger, cursor)?,
+            _ => create(&ledger, &user, name, &mut changes)?,
+        },
         (None, None) => return without_cursor(&user, task),
     };
-    check_fit(&user, &opened)?;
+    match check_fit(&user, &opened) {
+        // A trial of other data must not ask anybody to reset the real cursor.
+        Err(_) if user.is_trial() && spec.cursor_name().is_none() => return without_cursor(&user, task),
+        fit => fit?,
+    }
 
     // A trial must not give a cursor to its own workflow or queue.
     let mut is_bypassed = false;
@@ -180,7 +189,7 @@ fn create(ledger: &Ledger, user: &User<'_>, name: &str, changes: &mut Vec<Record
     let mut opened = Opened::read(ledger, new_cursor(ledger, user, name))?;
     let key = opened.cursor.key.clone();
 
-    let was_deleted = ledger.next_version(&cursor_id(opened.cursor.slot())) > 1;
+    let was_deleted = opened.cursor.is_named() && ledger.next_version(&cursor_id(opened.cursor.slot())) > 1;
     match if was_deleted { Past::None } else { adoption::find(ledger, user, name)? } {
         Past::None => {}
         Past::InTarget => {
@@ -193,14 +202,23 @@ fn create(ledger: &Ledger, user: &User<'_>, name: &str, changes: &mut Vec<Record
                  cursors reset {name}`"
             ));
         }
-        Past::At(earlier) => {
+        // With the same key, everything that is stored about the cursor stays valid, also in a destination database.
+        Past::At { earlier, is_shared: false } if is_default_name(name) => {
+            let renamed = Cursor { name: name.to_owned(), successors: Default::default(), ..(*earlier).clone() };
+            opened = Opened::read(ledger, renamed)?;
+            user.note_use(&mut opened.cursor);
+            opened.cursor.uses.retain(|one| one.step == user.own_use.step);
+            changes.extend(opened.cursor.change(ledger));
+            changes.extend(earlier.change(ledger));
+        }
+        Past::At { earlier, .. } => {
             let Opened { cursor: earlier, position, seen, .. } = Opened::read(ledger, *earlier)?;
             let mut position = position.unwrap_or_default();
             position.target_key.get_or_insert_with(|| earlier.key.clone());
 
             // The records can take several entries. In this order, an attempt that finds the cursor finds its position, too.
-            changes.extend(seen.clone().map(|text| put(seen_id(&key), text, None)));
-            changes.push(position.record(&key, None));
+            changes.extend(seen.clone().map(|text| put(seen_id(&key), text, opened.cursor.owner())));
+            changes.push(position.record(&key, opened.cursor.owner()));
             changes.extend(opened.cursor.change(ledger));
             changes.extend(earlier.change(ledger));
             opened.cursor.target = earlier.target;
@@ -210,16 +228,13 @@ fn create(ledger: &Ledger, user: &User<'_>, name: &str, changes: &mut Vec<Record
     Ok(opened)
 }
 
-/// Rejects a named cursor whose position means nothing for this copy.
+/// Rejects a cursor whose position means nothing for this copy.
 fn check_fit(user: &User<'_>, opened: &Opened) -> Result<(), String> {
     let Cursor { name, column, .. } = &opened.cursor;
-    if !opened.cursor.is_named() {
-        return Ok(());
-    }
-
     let [before, now] = [column.as_deref(), user.spec.since_column()]
         .map(|column| column.map_or_else(|| "files".to_owned(), |name| format!("the column `{name}`")));
-    let has_moved = opened.position.as_ref().is_some_and(|at| at.set_by.is_none() && at.submitted_at.0 > 0);
+    let has_moved = opened.has_moved();
+    let position = opened.position.as_ref().and_then(Position::value).unwrap_or_else(|| "VALUE".to_owned());
     if has_moved && !before.eq_ignore_ascii_case(&now) {
         return Err(format!(
             "cursor `{name}` tracks {before}, but this copy tracks {now}; set a new position with `relais cursors set \
@@ -228,14 +243,31 @@ fn check_fit(user: &User<'_>, opened: &Opened) -> Result<(), String> {
     }
 
     if let Some((before, now)) = other_table(user, &opened.cursor).filter(|_| has_moved) {
-        let position = opened.position.as_ref().and_then(Position::value).unwrap_or_else(|| "VALUE".to_owned());
         return Err(format!(
             "the cursor `{name}` belongs to the table `{before}`, so this copy would skip rows in `{now}`; choose \
              another cursor name. If the table was only renamed, run `relais cursors set {name} '{position}'`. To load \
              everything instead, run `relais cursors reset {name}`"
         ));
     }
+
+    if let Some(now) = other_folder(user, &opened.cursor).filter(|_| has_moved) {
+        return Err(format!(
+            "the cursor `{name}` has delivered to `{}`, so `{now}` would never get the earlier data. If that is intended, \
+             run `relais cursors set {name} '{position}'`. To copy everything instead, run `relais cursors reset {name}`",
+            opened.cursor.target
+        ));
+    }
     Ok(())
+}
+
+/// Returns the copy's new destination for files. Whoever names a cursor has said that it continues anywhere.
+fn other_folder(user: &User<'_>, cursor: &Cursor) -> Option<String> {
+    let is_lasting = user.spec.load().is_none() && !matches!(user.spec.to, End::Artifacts(_));
+    let read = user.paths_in(|copy| copy.target.path.as_str().into());
+    let is_fixed = read.iter().all(|path| path[0] != "run" && path[0] != "steps");
+    let now = user.describe(Cursor::default()).target;
+    let differs = now.trim_end_matches('/') != cursor.target.trim_end_matches('/');
+    (!cursor.is_named() && !user.is_trial() && is_lasting && is_fixed && differs).then_some(now)
 }
 
 /// Returns a table that a cursor has read or fed, and the different one that this copy names in its place.
@@ -265,7 +297,7 @@ fn fill(task: &mut CopyTask, user: &User<'_>, opened: Opened, stores_progress: b
     let spec = user.spec;
     let loads_files = spec.load().is_some() && spec.export().is_none();
     // Otherwise the target database alone knows the position of a load, and a new database gets everything.
-    let is_in_cluster = !cursor.has_first_key();
+    let is_in_cluster = !cursor.has_first_key() || cursor.has_waited || spec.commit() == Commit::Run;
 
     let exports_rows = spec.since_column().is_some() && spec.load().is_none();
     if spec.remembers_files() || exports_rows || spec.load().is_some() && is_in_cluster {
@@ -281,8 +313,7 @@ fn fill(task: &mut CopyTask, user: &User<'_>, opened: Opened, stores_progress: b
     // The data that a trial delivers to its own steps must still reach the next real run.
     let stays = user.is_trial() && spec.delivers() && spec.commit() == Commit::Step;
     if stores_progress && !stays {
-        let of_schedule = if is_in_cluster { None } else { user.document_of_schedule.clone() };
-        task.success_key = of_schedule.or_else(|| Some(cursor.key.clone()));
+        task.success_key = Some(cursor.key.clone());
         task.schedule = cursor.owner().cloned();
     }
 

@@ -8,7 +8,8 @@
 //!   batch_KEY     the rows that it has passed, but that later steps haven't processed yet
 //! ```
 //!
-//! The first cursor with a name has that name as its SLOT, as in 0.8.0. Those of other queues get `NAME@QUEUE`.
+//! The first cursor with a name has that name as its SLOT, as in 0.8.0. Those of other queues get `NAME@QUEUE`. A default
+//! name is its own SLOT. A label from before 0.10.0 is one, too, and leads to the cursor that has replaced it.
 
 use relais_core::ledger::Ledger;
 use relais_formats::{Commit, FILES_REMEMBERED, STAMP, UNNAMED_PREFIX};
@@ -25,12 +26,16 @@ use std::collections::BTreeMap;
 const CURSOR_PREFIX: &str = "cursor_";
 /// No name can contain this character.
 const SLOT_SEPARATOR: char = '@';
+/// Joins the parts of a default name. No chosen name can contain it, so the two kinds never collide.
+pub(super) const PART_SEPARATOR: &str = "~";
+/// Starts every key that doesn't come from a source and a destination.
+const OWN_KEY_PREFIX: &str = "position_";
 pub(super) const MARK: &str = "high_water_mark";
 
 /// A cursor, described by the copy that has used it last.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Cursor {
-    /// Its name, or its label if it has none.
+    /// Its chosen name, its default name, or its label from an earlier version.
     pub name: String,
     /// Names its document if another queue's cursor had the name first. It stays the same when the cursor changes queues.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -62,9 +67,15 @@ pub struct Cursor {
     pub problem: Option<String>,
     /// The table that the source names.
     pub(super) table: Option<Vec<String>>,
-    /// Without a name: the latest different uses, oldest first.
+    /// With a default name: the [first key](super::user::User::first_key) of the copy that used it last.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) identity: Option<String>,
+    /// Whether it has ever waited for later steps. A destination database doesn't learn of such moves.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) has_waited: bool,
+    /// Without a chosen name: the latest different uses, oldest first.
     pub(super) uses: Vec<Use>,
-    /// Without a name: the named cursors that have taken its place, by step.
+    /// Without a chosen name: the cursors that have taken its place, by step.
     pub(super) successors: BTreeMap<String, String>,
 }
 
@@ -152,13 +163,17 @@ pub(super) fn batch_id(key: &str) -> DocumentId {
     DocumentKind::CopyMark.named(&format!("batch_{key}"))
 }
 
-/// Returns the label of the cursor whose first key this is.
+/// Returns the label under which earlier versions stored the cursor with this first key.
 pub(super) fn label_of(key: &str) -> String {
     format!("{UNNAMED_PREFIX}{:.16}", hash(key.as_bytes()).to_string())
 }
 
+pub(super) fn is_default_name(name: &str) -> bool {
+    name.contains(PART_SEPARATOR)
+}
+
 pub(super) fn new_key(seed: &str) -> String {
-    format!("position_{:.32}", hash(seed.as_bytes()).to_string())
+    format!("{OWN_KEY_PREFIX}{:.32}", hash(seed.as_bytes()).to_string())
 }
 
 pub(super) fn read<T: DeserializeOwned>(ledger: &Ledger, id: &DocumentId) -> Result<Option<T>, String> {
@@ -177,7 +192,7 @@ pub(super) fn remove(id: DocumentId) -> Record {
 }
 
 impl Cursor {
-    /// Returns the cursor in a slot. The slot of an unnamed cursor is its label.
+    /// Returns the cursor in a slot.
     ///
     /// # Errors
     /// If its document can't be read.
@@ -208,26 +223,28 @@ impl Cursor {
         ledger.documents(DocumentKind::CopyMark).filter_map(|(row, _)| row.id.name.strip_prefix(CURSOR_PREFIX))
     }
 
-    pub(super) fn all_unnamed(ledger: &Ledger) -> Result<Vec<Self>, String> {
-        let labels = Self::slots(ledger).filter(|name| name.starts_with(UNNAMED_PREFIX));
-        labels.filter_map(|label| Self::find(ledger, label).transpose()).collect()
+    /// Returns the cursors of a workflow or a schedule that have no chosen name.
+    pub(super) fn all_owned_by(ledger: &Ledger, definition: &str) -> Result<Vec<Self>, String> {
+        let owner = Owner::Schedule(definition.to_owned());
+        let owned = ledger.documents_with_prefix(cursor_id("")).filter(|(row, _)| row.fields.owner() == Some(&owner));
+        owned.filter_map(|(row, _)| read(ledger, &row.id).transpose()).collect()
     }
 
     /// Returns whether a person has named it.
     #[must_use]
     pub fn is_named(&self) -> bool {
-        !self.name.starts_with(UNNAMED_PREFIX)
+        !self.name.starts_with(UNNAMED_PREFIX) && !is_default_name(&self.name)
     }
 
-    /// Returns whether named cursors have taken its place. Then it only leads older versions of a workflow to those.
+    /// Returns whether other cursors have taken its place. Then it only leads older versions of a workflow to those.
     #[must_use]
     pub fn is_replaced(&self) -> bool {
         !self.successors.is_empty() && self.uses.iter().all(|one| self.successors.contains_key(&one.step))
     }
 
-    /// Returns whether it is stored as in 0.7.0: it has no name, and nobody has set it.
+    /// Returns whether its key still comes from a source and a destination: nobody has named or set it.
     pub(super) fn has_first_key(&self) -> bool {
-        self.name == label_of(&self.key)
+        !self.key.starts_with(OWN_KEY_PREFIX)
     }
 
     /// Returns the definition with which it is deleted. A named cursor outlasts its workflow, which may only get another name.

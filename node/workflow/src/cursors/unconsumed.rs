@@ -1,7 +1,7 @@
 //! Tells a copy about data that an earlier run read, but didn't finish processing.
 //!
-//! A cursor that waits for later steps delivers that data again, and warns if a step has already had it. A cursor without
-//! `commit` has moved past it, so the load [tracks it as a batch](relais_formats::Batch).
+//! A cursor that waits for later steps delivers that data again. If a step has already had it, that takes an explicit `commit`.
+//! Any other cursor has moved past it, so a load [tracks it as a batch](relais_formats::Batch) in case a procedure empties the table.
 
 use super::store::{Cursor, Pending, batch_id, pending_id, position_id, put, read, remove};
 use super::user::User;
@@ -11,7 +11,7 @@ use crate::run::consumption::{Consumption, Tally};
 use crate::run::locks;
 use crate::run::state::{Source, item_of};
 use crate::run::versions::Versions;
-use relais_formats::{Batch, CursorTask, Leftover, Payload};
+use relais_formats::{Batch, Commit, CursorTask, Leftover, Payload};
 use relais_protocol::ids::JobId;
 use relais_protocol::jobs::job::Job;
 use relais_protocol::jobs::state::JobState;
@@ -70,8 +70,10 @@ pub(super) fn prepare(
     task: &mut CursorTask,
 ) -> Result<Option<Record>, String> {
     let Some(load) = user.load() else { return Ok(None) };
-    if load.copy.defers_commit() {
-        warn_of_repeat(source, versions, load, cursor, task)?;
+    // During an upgrade, a job may not wait although its definition does.
+    let waits = user.spec.commit() == Commit::Run;
+    if waits {
+        check_repeat(source, versions, user, load, cursor, task)?;
     }
 
     let id = batch_id(&cursor.key);
@@ -93,7 +95,7 @@ pub(super) fn prepare(
     };
 
     // A cursor that waits for later steps only has to finish a batch from before it did so.
-    let new = (!load.copy.defers_commit()).then(|| Batch { key: job.clone(), leftover: None });
+    let new = (!waits).then(|| Batch { key: job.clone(), leftover: None });
     task.batch = inherited.or(new);
     Ok(match task.batch.clone() {
         Some(batch) => Some(put(id, json!(OpenBatch { batch, job }).to_string(), cursor.owner())),
@@ -101,9 +103,10 @@ pub(super) fn prepare(
     })
 }
 
-fn warn_of_repeat(
+fn check_repeat(
     source: &impl Source,
     versions: &Versions,
+    user: &User<'_>,
     load: Load<'_>,
     cursor: &Cursor,
     task: &mut CursorTask,
@@ -116,6 +119,18 @@ fn warn_of_repeat(
     task.reads_again = true;
 
     let used_by = fate_of(source, versions, pending.position.job.as_deref().unwrap_or_default(), load)?.tally.used_by;
+    // A retry that repeats its own load was confirmed.
+    let is_retry = user.run.as_ref().is_some_and(|(run, _)| run.id.to_string() == pending.run);
+    if let Some(used_by) = used_by.as_ref().filter(|_| load.copy.has_default_commit() && !is_retry && !user.is_trial()) {
+        let (name, end) = (&cursor.name, pending.position.value().unwrap_or_else(|| "VALUE".to_owned()));
+        return Err(format!(
+            "{used_by} already processed some of the new data, but that run didn't finish. Finish it with `relais retry {}`, \
+             or skip its data with `relais cursors set {name} '{end:.200}'`. If your steps can safely get the same data twice, {}",
+            pending.run,
+            load.workflow.advise_named_merge(load.at, load.copy)
+        ));
+    }
+
     task.warning = pending.warning.or(used_by.map(|used_by| {
         let mut warning = format!(
             "{used_by} already received some of this data; if that step only appends rows, check for duplicates"

@@ -1,7 +1,7 @@
 //! The job that uses a cursor: a step, the run of a schedule, or a plain copy.
 
 use super::ownership::{self, Lookup};
-use super::store::{Cursor, Use, label_of};
+use super::store::{Cursor, PART_SEPARATOR, Use, is_default_name, label_of};
 use super::{identity, schedules};
 use crate::definition::Workflow;
 use crate::definition::copy_step::CopyStep;
@@ -11,9 +11,8 @@ use crate::expression::template::paths_in;
 use crate::run::state::{Source, item_of};
 use crate::run::versions::Versions;
 use relais_core::ledger::Ledger;
-use relais_formats::{CopySpec, End, Relation};
+use relais_formats::{Commit, CopySpec, End, Relation};
 use relais_protocol::jobs::job::Job;
-use relais_protocol::old_form::copy_mark_name;
 use relais_protocol::schedules::schedule::ScheduleName;
 use relais_protocol::time::UnixMs;
 use relais_spec::job::hash;
@@ -22,7 +21,7 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// A cursor without a name notes so many different uses. A parameter with a date makes a new one each day.
+/// A cursor without a chosen name notes this many different uses. A parameter with a date makes a new one each day.
 pub(super) const USES_MAX: usize = 30;
 /// A longer value is no part of a name, so it is not noted.
 const VALUE_BYTES_MAX: usize = 200;
@@ -33,10 +32,9 @@ pub(super) struct User<'a> {
     pub(super) definition: Option<String>,
     /// When that definition was created, if the job comes from the one that is stored now.
     defined_at: Option<UnixMs>,
-    /// The key that its cursor has without a name. A plain copy has none.
+    /// Comes from its source and destination, and is the key of a new cursor with the default name. A plain copy has none.
     pub(super) first_key: Option<String>,
-    /// For a schedule: the document in which 0.7.0 expects the position.
-    pub(super) document_of_schedule: Option<String>,
+    pub(super) default_name: Option<String>,
     pub(super) run: Option<(Job, Arc<Workflow>)>,
     pub(super) own_use: Use,
 }
@@ -57,7 +55,7 @@ impl<'a> User<'a> {
                 definition: row.map(|row| row.schedule.name.to_string()),
                 defined_at: row.map(|row| row.created_at),
                 first_key: row.and_then(|row| schedules::key_of(row, &job.spec.payload)),
-                document_of_schedule: row.map(|row| copy_mark_name(row, &job.spec.payload)),
+                default_name: row.map(|row| format!("{}{PART_SEPARATOR}copy", row.schedule.name)),
                 run: None,
                 own_use: Use::default(),
             });
@@ -69,6 +67,9 @@ impl<'a> User<'a> {
         // Databases have this key, so its recipe must not change. The step's name and the version are no part of it.
         let identity = identity::increments_identity(&workflow, &run, job).ok_or(unknown)?;
         let key = format!("step_{:.32}", hash(format!("{} {identity}", workflow.name).as_bytes()).to_string());
+
+        let own_step = &workflow.steps[workflow.position(&step.name)?];
+        let default_name = identity::default_name(&workflow, own_step, &run, job, &key);
 
         let params = params::complete(&workflow.params, &params::stored(&run.spec)).map_err(|_| unknown)?;
         let item = item_of(job).map_or("null", |(_, item)| item);
@@ -82,7 +83,7 @@ impl<'a> User<'a> {
             definition: Some(workflow.name.clone()),
             defined_at: created_at.filter(|at| !run.is_trial() && *at <= run.created_at),
             first_key: Some(key),
-            document_of_schedule: None,
+            default_name,
             run: Some((run, workflow)),
             own_use: Use { step: step.name.clone(), values },
         })
@@ -102,7 +103,7 @@ impl<'a> User<'a> {
     }
 
     pub(super) fn paths_in_name(&self) -> BTreeSet<Vec<String>> {
-        self.paths_in(|copy| copy.cursor_name().unwrap_or_default().into())
+        self.paths_in(|copy| copy.cursor_name().map_or_else(|| copy.ends.clone(), Json::from))
     }
 
     pub(super) fn look_up(&self, ledger: &Ledger, name: &str) -> Result<Lookup, String> {
@@ -118,14 +119,25 @@ impl<'a> User<'a> {
 
     /// Returns its cursor, if it has one that is stored.
     pub(super) fn stored_cursor(&self, ledger: &Ledger) -> Result<Option<Cursor>, String> {
-        if let Some(named) = &self.spec.cursor {
-            return self.named_cursor(ledger, &named.name);
+        if let Some(name) = self.spec.cursor_name() {
+            return self.named_cursor(ledger, name);
         }
-        let Some(key) = self.first_key.as_ref().filter(|_| self.has_stored_definition(ledger)) else { return Ok(None) };
-        let Some(unnamed) = Cursor::find(ledger, &label_of(key))? else { return Ok(None) };
-        // An old run can be retried with the version from before the name.
-        let successor = unnamed.successors.get(&self.own_use.step).map(|name| self.named_cursor(ledger, name));
-        Ok(successor.transpose()?.flatten().or(Some(unnamed)))
+        let (Some(name), Some(key)) = (&self.default_name, &self.first_key) else { return Ok(None) };
+        if !self.has_stored_definition(ledger) {
+            return Ok(None);
+        }
+        let stored = Cursor::find(ledger, name)?.map_or_else(|| Cursor::find(ledger, &label_of(key)), |own| Ok(Some(own)))?;
+        let Some(mut cursor) = stored else { return Ok(None) };
+
+        // An old run can be retried with a version from before the cursor or the step got another name.
+        let mut successor = cursor.successors.get(&self.own_use.step).cloned();
+        while let Some(name) = successor {
+            let next = if is_default_name(&name) { Cursor::find(ledger, &name)? } else { self.named_cursor(ledger, &name)? };
+            let Some(next) = next else { break };
+            successor = next.successors.values().next().filter(|_| next.is_replaced()).cloned();
+            cursor = next;
+        }
+        Ok(Some(cursor))
     }
 
     /// Returns whether it belongs to a file that was run without being applied.
@@ -147,8 +159,8 @@ impl<'a> User<'a> {
             .is_some_and(|stored| self.defined_at.is_some() || stored.job.queues().any(has_queue))
     }
 
-    /// Returns the cursor that it has without a name. A cursor of 0.7.0 has no document of its own yet.
-    pub(super) fn unnamed(&self, ledger: &Ledger) -> Result<Option<Cursor>, String> {
+    /// Returns the cursor that earlier versions gave it without a name. A cursor of 0.7.0 has no document of its own yet.
+    pub(super) fn labelled(&self, ledger: &Ledger) -> Result<Option<Cursor>, String> {
         let Some(key) = &self.first_key else { return Ok(None) };
         if !self.has_stored_definition(ledger) {
             return Ok(None);
@@ -175,6 +187,8 @@ impl<'a> User<'a> {
             commit: self.spec.commit(),
             commit_after: self.load().and_then(|load| Some(load.workflow.steps[load.named_merge()?].name.clone())),
             table,
+            identity: self.first_key.clone().filter(|_| is_default_name(&cursor.name)),
+            has_waited: !cursor.is_named() && (cursor.has_waited || self.spec.commit() == Commit::Run),
             ..cursor
         }
     }
@@ -194,10 +208,7 @@ impl<'a> User<'a> {
     pub(super) fn lasting_path(&self) -> Option<String> {
         let (End::Connection { path, .. } | End::Local(path)) = &self.spec.from else { return None };
         let of_name = self.paths_in_name();
-        let is_fixed = |read: &Vec<String>| match self.spec.cursor {
-            Some(_) => of_name.contains(read),
-            None => read[0] != "run" && read[0] != "steps",
-        };
+        let is_fixed = |read: &Vec<String>| of_name.contains(read) && read[0] != "run" && read[0] != "steps";
         let is_lasting =
             !path.contains('{') && self.paths_in(|copy| copy.source.path.as_str().into()).iter().all(is_fixed);
         is_lasting.then(|| path.clone())

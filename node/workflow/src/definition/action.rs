@@ -79,7 +79,7 @@ impl Action {
             Self::Run(script) => job.program(script.command(rules)),
             Self::Command(words) => job.program(words.clone()),
             Self::Http(request) => request.json().clone(),
-            Self::Copy(step) => copy::payload(step),
+            Self::Copy(step) => copy::payload(step, rules),
             Self::Sql(step) => step.fields.json().clone(),
             Self::Task(work) => task::payload(work, job),
             Self::Approval(question) => approval::payload(question, job),

@@ -2,7 +2,7 @@
 
 use super::params::Param;
 use crate::expression::template::{OPEN, paths_in};
-use relais_formats::{Answer, Commit, CommitAfter, CopyFields, EndFields, Input, Layout, Moment, Record, Templated};
+use relais_formats::{Answer, Commit, CommitAfter, CopyFields, EndFields, Input, Layout, Mode, Moment, Record, Templated};
 use relais_spec::json::Json;
 
 /// A `copy` step, and what follows from its fields.
@@ -19,7 +19,7 @@ pub(crate) struct CopyStep {
     /// Set for a copy that may be incremental.
     pub(crate) cursor: Option<StepCursor>,
     pub(crate) is_dry_run: bool,
-    /// The fields that say what is copied and where to. A cursor without a name belongs to these.
+    /// The fields that say what is copied and where to. A cursor's default name depends on the values that these read.
     pub(crate) ends: Json,
 }
 
@@ -61,8 +61,10 @@ pub(crate) struct StepCursor {
 /// The field `cursor.commit`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum CommitPoint {
-    /// Like `Step`, but a load tracks its rows until its consumers succeed.
+    /// The default if the copied data outlasts its run. Like `Step`, but a load tracks its rows until its consumers succeed.
     Unset,
+    /// The default if the next run discards the copied data: the cursor waits for the steps that could use it.
+    Consumers,
     Step,
     Run,
     After(String),
@@ -119,8 +121,8 @@ impl CopyStep {
         let CopyFields { from, to, cursor, .. } = &fields;
         let incremental = match fields.is_incremental() {
             Answer::Unknown if !may_give_last_success(&from.filter.modified.since, step, values) => Answer::No,
-            // A job with a cursor is rejected unless it is incremental.
-            Answer::Unknown if cursor.is_given() => Answer::Yes,
+            // A job that names its cursor is rejected unless it is incremental.
+            Answer::Unknown if cursor.name.is_given() => Answer::Yes,
             answer => answer,
         };
         let write = match (to.replace.literal(), to.upsert.is_given()) {
@@ -193,7 +195,27 @@ impl CopyStep {
 
     /// Returns whether its cursor moves later in the run, rather than with the copy.
     pub(crate) fn defers_commit(&self) -> bool {
-        matches!(self.commit(), Some(CommitPoint::Run | CommitPoint::After(_)))
+        matches!(self.commit(), Some(CommitPoint::Run | CommitPoint::After(_) | CommitPoint::Consumers))
+    }
+
+    /// Returns whether `commit` is left out, and could be anything but `step`.
+    pub(super) fn could_defer_by_default(&self) -> bool {
+        let CopyFields { mode, shards, .. } = &self.fields;
+        let keeps_source = [Mode::Move, Mode::Check].iter().all(|other| mode.is(other) == Answer::No);
+        self.commit() == Some(&CommitPoint::Unset) && keeps_source && !shards.is_given() && !self.is_dry_run
+    }
+
+    /// Returns the parameters and the parts of the item that get a cursor for each of their values by default.
+    pub(crate) fn values_in_default_name(&self) -> Vec<Vec<String>> {
+        let is_chosen = |path: &Vec<String>| ["params", "item", "index"].contains(&path[0].as_str());
+        paths_in(&self.ends).into_iter().filter(is_chosen).collect()
+    }
+
+    /// Returns whether each run may read or fill a different table, so that runs can't share a position by default.
+    pub(crate) fn has_table_per_run(&self) -> bool {
+        let CopyFields { from, to, .. } = &self.fields;
+        let names: [&Input; 4] = [&from.end.table, &from.query, &from.since.column, &to.end.table];
+        names.iter().flat_map(|field| paths_in(field.json())).any(|path| path[0] == "run" || path[0] == "steps")
     }
 
     pub(crate) fn cursor_name(&self) -> Option<&str> {

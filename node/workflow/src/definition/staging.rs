@@ -1,6 +1,7 @@
-//! Which steps stage data, and which steps consume it. Only the graph and the kinds of steps decide this, never SQL text.
+//! Which steps stage data, and which steps consume it. Only the graph and the kinds of steps decide who is a consumer, never SQL text.
 
-use super::copy_step::{CommitPoint, CopyStep};
+use super::action::Action;
+use super::copy_step::{CommitPoint, CopyStep, Write};
 use super::{Step, StepKind, Workflow};
 use crate::expression::template::paths_in;
 use relais_spec::json::Json;
@@ -20,10 +21,11 @@ impl Step {
     /// Returns whether it could read what `load` wrote, and also runs when nothing fails.
     pub(crate) fn could_consume(&self, load: &CopyStep) -> bool {
         let could_read = |copy: &CopyStep| copy.reads_rows || !load.is_load();
-        !self.handles_failure && (self.is_opaque() || self.copy().is_some_and(could_read))
+        let sends_artifacts = load.target.is_artifact && self.takes_artifacts() && load.has_default_commit();
+        !self.handles_failure && (self.is_opaque() || self.copy().is_some_and(could_read) || sends_artifacts)
     }
 
-    /// Returns whether its SQL visibly removes all rows from the table of `load`. This is only good for hints.
+    /// Returns whether its SQL visibly removes all rows from the table of `load`. A procedure or a script could do that unseen.
     pub(crate) fn visibly_empties(&self, load: &CopyStep) -> bool {
         let unqualified = |name: &str| name.rsplit('.').next().unwrap_or_default().replace(' ', "").to_lowercase();
         let mut emptied = self.sql().into_iter().flat_map(|sql| &sql.effects.empties);
@@ -41,6 +43,31 @@ impl CopyStep {
     /// Returns whether later steps depend on its data staying where it is: it loads a table, or its cursor waits for them.
     pub(crate) fn stages_data(&self) -> bool {
         self.is_load() || self.defers_commit()
+    }
+
+    pub(crate) fn has_default_commit(&self) -> bool {
+        matches!(self.commit(), Some(CommitPoint::Unset | CommitPoint::Consumers))
+    }
+}
+
+/// Returns a step that empties the table of the load at this position, even if the rows in it were never merged.
+pub(crate) fn cleaner_of(steps: &[Step], at: usize) -> Option<&Step> {
+    let load = steps[at].copy().filter(|copy| copy.is_load())?;
+    steps.iter().find(|other| (!other.before[at] || other.cleans_up()) && other.visibly_empties(load))
+}
+
+/// Makes a cursor wait for its consumers if the data doesn't outlast a failed run. Reading such data again can't duplicate it.
+pub(super) fn defer_commits(steps: &mut [Step]) {
+    for at in 0..steps.len() {
+        let Some(copy) = steps[at].copy().filter(|copy| copy.could_defer_by_default()) else { continue };
+        let is_discarded = copy.target.is_artifact || copy.write == Write::Replace || cleaner_of(steps, at).is_some();
+        if is_discarded
+            && steps.iter().any(|later| later.before[at] && later.could_consume(copy))
+            && let Action::Copy(copy) = &mut steps[at].action
+            && let Some(cursor) = &mut copy.cursor
+        {
+            cursor.commit = CommitPoint::Consumers;
+        }
     }
 }
 
@@ -80,6 +107,11 @@ impl<'a> Load<'a> {
         self.named_merge().map_or_else(|| self.consumers().collect(), |merge| vec![merge])
     }
 
+    /// Returns whether it delivers artifacts, and its cursor waits for their consumers by default. Other runs can't touch them.
+    pub(crate) fn awaits_use_of_artifacts(self) -> bool {
+        self.copy.target.is_artifact && self.copy.commit() == Some(&CommitPoint::Consumers)
+    }
+
     /// Returns the earlier steps that could prepare its table, for example by emptying it.
     pub(crate) fn preparers(self) -> impl Iterator<Item = usize> + 'a {
         let steps = &self.workflow.steps;
@@ -110,8 +142,8 @@ impl Workflow {
         paths.into_iter().filter(|path| path[0] == "params" || path[0] == "item").collect()
     }
 
-    /// Returns the line that gives the cursor of a step a name. `more` are further fields.
-    pub(crate) fn cursor_line(&self, step: &Step, copy: &CopyStep, more: &str) -> String {
+    /// Returns the line that gives the cursor of a step a name.
+    pub(crate) fn cursor_line(&self, step: &Step, copy: &CopyStep) -> String {
         let mut values = self.values_behind(step, &copy.ends);
         if step.has_list() && values.iter().all(|path| path[0] != "item") {
             values.push(vec!["item".to_owned()]);
@@ -119,7 +151,7 @@ impl Workflow {
 
         let parts: Vec<String> = values.iter().map(|path| format!("-${{{{ {} }}}}", path.join("."))).collect();
         let default_name = format!("{}-{}{}", self.name, step.name, parts.concat());
-        format!("cursor: {{name: \"{}\"{more}}}", copy.cursor_name().unwrap_or(&default_name))
+        format!("cursor: {{name: \"{}\"}}", copy.cursor_name().unwrap_or(&default_name))
     }
 
     /// Advises the author of a copy to name the step that merges. A wrong guess would lose rows, so it only names the step if
@@ -127,7 +159,8 @@ impl Workflow {
     pub(crate) fn advise_named_merge(&self, at: usize, copy: &CopyStep) -> String {
         let step = &self.steps[at];
         let consumers: Vec<usize> = Load { workflow: self, at, step, copy }.consumers().collect();
-        let line = |merge: &str| self.cursor_line(step, copy, &format!(", commit: {{after: {merge}}}"));
+        let name = copy.cursor_name().map(|name| format!("name: \"{name}\", ")).unwrap_or_default();
+        let line = |merge: &str| format!("cursor: {{{name}commit: {{after: {merge}}}}}");
         match consumers[..] {
             [only] => format!("add `{}`", line(&self.steps[only].name)),
             _ => format!("add `{}`, where STEP is the step that merges the data", line("STEP")),

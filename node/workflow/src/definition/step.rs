@@ -1,5 +1,6 @@
 //! The steps of a definition, parsed into types. A step's job stays text until the step starts, because it has expressions.
 
+use super::staging;
 use super::action::Action;
 use super::copy_step::{CopyStep, Values};
 use super::graph::{self, Need, Sorted};
@@ -351,6 +352,7 @@ pub(super) fn read_all(
         };
         steps[at].handles_failure = steps[at].needs.iter().any(is_for_failure);
     }
+    staging::defer_commits(&mut steps);
     (steps, order)
 }
 

@@ -244,12 +244,12 @@ impl OpenRun {
         workflow: &Workflow,
         decisions: &mut Decisions,
     ) -> Result<(), String> {
-        let is_tracked = |commit: &CommitPoint| matches!(commit, CommitPoint::After(_) | CommitPoint::Unset);
+        let is_tracked = |commit: &CommitPoint| !matches!(commit, CommitPoint::Step | CommitPoint::Run);
         for load in workflow.loads().filter(|load| load.copy.commit().is_some_and(is_tracked)) {
             let merges = load.merges();
             let merges_ended = !merges.is_empty() && merges.iter().all(|at| self.steps[*at].has_ended());
             if merges_ended && self.settled.insert(load.at) {
-                decisions.extend(cursors::settle(source, versions, &self.job, load)?);
+                decisions.extend(cursors::settle(source, versions, &self.job, load, false)?);
             }
         }
         Ok(())

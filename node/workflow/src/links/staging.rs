@@ -1,4 +1,4 @@
-//! Warns about staging tables and cursors that two workflows share. Cursors and locks only cover their own run.
+//! Finds staging tables and cursors that two workflows share. Cursors and locks only cover their own run.
 
 use crate::definition::Workflow;
 use crate::definition::copy_step::Write;
@@ -21,7 +21,7 @@ pub(super) fn unprotected_load(filler: &Workflow, users: &[&Workflow], is_called
     Some(match load.copy.cursor {
         Some(_) => format!(
             "the cursor for `{step}` in `{workflow}` advances before `{table}` is merged, so a failed merge would lose \
-             those rows; put the copy and the merge in one workflow, and add `commit: {{after: STEP}}` to the cursor"
+             those rows; put the copy and the merge in one workflow, and add `cursor: {{commit: {{after: STEP}}}}`"
         ),
         None => format!(
             "the next run of `{workflow}` could replace the rows in `{table}` before this workflow uses them; put \
@@ -30,7 +30,7 @@ pub(super) fn unprotected_load(filler: &Workflow, users: &[&Workflow], is_called
     })
 }
 
-/// Warns if two workflows give the same name to the cursors of different copies in one queue. Returns the place in `own`, and the warning.
+/// Checks whether two workflows give the same name to the cursors of different copies in one queue. Returns the place in `own`, and the error.
 pub(super) fn shared_cursor(own: &Workflow, other: &Workflow) -> Option<(String, String)> {
     own.steps.iter().find_map(|step| {
         let copy = step.copy()?;

@@ -32,7 +32,10 @@ pub(crate) fn undisturbed_since(run: &Job) -> u16 {
 
 /// Returns whether a run has no further use for its locks. A final approval or wait then holds up nobody.
 pub(crate) fn can_release(workflow: &Workflow, steps: &[Progress]) -> bool {
-    let commits_at_end = workflow.loads().any(|load| load.copy.commit() == Some(&CommitPoint::Run));
+    let commits_at_end = workflow.loads().any(|load| match load.copy.commit() {
+        Some(CommitPoint::Consumers) => load.consumers().any(|at| steps[at] != Progress::Succeeded),
+        commit => commit == Some(&CommitPoint::Run),
+    });
     !commits_at_end
         && workflow.steps.iter().zip(steps).all(|(step, progress)| progress.has_ended() || !step.needs_locks())
 }

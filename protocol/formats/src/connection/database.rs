@@ -6,6 +6,8 @@ use crate::path;
 use crate::written::{Input, Parsed};
 use jiff::tz::TimeZone;
 
+/// The value of `time_zone` with which sessions keep the server's zone.
+pub const SERVER_ZONE: &str = "server";
 /// The reason to refuse `time_zone` for SQLite.
 pub(crate) const NO_ZONE_IN_SQLITE: &str = "SQLite has no time zone setting: its functions use UTC, or the node's time zone with 'localtime'; remove `time_zone`";
 /// The same for SQL Server.
@@ -50,7 +52,7 @@ pub struct DatabaseServer {
     pub tls: Tls,
     /// The certificate authorities in PEM. They replace those of the machine.
     pub ca: Option<String>,
-    /// The time zone of its sessions, which has an IANA name. Without it, they are in UTC.
+    /// The time zone of its sessions, which has an IANA name. Without one, they keep the server's.
     pub time_zone: Option<TimeZone>,
 }
 
@@ -60,15 +62,6 @@ impl Database {
     pub fn password(&self) -> Option<&Secret> {
         match self {
             Self::Postgres(server) | Self::Mysql(server) | Self::Mssql(server) => server.password.as_ref(),
-            Self::Sqlite(_) => None,
-        }
-    }
-
-    /// Returns the time zone that the user has chosen.
-    #[must_use]
-    pub fn time_zone(&self) -> Option<&TimeZone> {
-        match self {
-            Self::Postgres(server) | Self::Mysql(server) | Self::Mssql(server) => server.time_zone.as_ref(),
             Self::Sqlite(_) => None,
         }
     }
@@ -146,6 +139,10 @@ fn server(fields: &ConnectionFields, default_port: u32) -> Parsed<DatabaseServer
         password: fields.password.optional()?,
         tls,
         ca: fields.ca.optional()?,
-        time_zone: fields.rate.time_zone.given(time_zone)?,
+        time_zone: match fields.rate.time_zone.as_str() {
+            Some(name) if name == SERVER_ZONE => None,
+            // The API stores `server` in a new connection, so only those from before 0.10.0 lack the field.
+            _ => Some(fields.rate.time_zone.given(time_zone)?.unwrap_or(TimeZone::UTC)),
+        },
     })
 }

@@ -14,6 +14,7 @@ mod sqlite;
 #[cfg(any(feature = "postgres", feature = "mssql"))]
 mod tls;
 
+use jiff::tz::TimeZone;
 use crate::answer::Answer;
 use crate::error::Result;
 use crate::row::{Column, Row, Type};
@@ -137,10 +138,9 @@ pub(crate) trait Session: Statements + Send {
     fn test(&mut self) -> Result<Vec<String>> {
         self.execute("SELECT 1").map(|()| Vec::new())
     }
-    /// Returns the zone that the server gives to other clients, if that is not UTC and the user has chosen none. Call it
-    /// outside of a transaction. It only serves a warning, so a server that can't answer has none.
-    fn ignored_zone(&mut self) -> Option<String> {
-        None
+    /// Returns the zone of times without an offset, or `None` if its rules are unknown. Call it outside of a transaction.
+    fn zone(&mut self) -> Result<Option<TimeZone>> {
+        Ok(Some(TimeZone::UTC))
     }
     /// Returns the end of a literal that keeps an instant in UTC from being read in the session's zone.
     fn utc_suffix(&self) -> &'static str {

@@ -75,11 +75,6 @@ impl Exporter<'_> {
 
     pub(crate) fn run_with_columns(&self) -> Result<(RowRange, Vec<Column>)> {
         let mut first = self.login.connect()?;
-        if matches!(self.export.relation, Relation::Query(_)) && first.ignored_zone().is_some() {
-            self.tally.warn(
-                "the query ran in UTC, but the server uses a different time zone; set the connection's `time_zone`",
-            );
-        }
         first.begin_reading(&self.export.relation)?;
         let relation = first.relation_of(self.export)?;
         let mut selection = Selection::of(&mut *first, &relation)?;

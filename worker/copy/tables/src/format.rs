@@ -40,7 +40,11 @@ pub(crate) trait Reader {
     fn has_left_out_rows(&self) -> bool {
         false
     }
-    /// Returns the doubts about the rows that were read.
+    /// Returns the reasons why the rows that were read are probably not what the file shows.
+    fn doubts(&self) -> Vec<&'static str> {
+        Vec::new()
+    }
+    /// Returns what a person should know about the rows that were read, including the doubts.
     fn warnings(&self) -> Vec<&'static str> {
         Vec::new()
     }

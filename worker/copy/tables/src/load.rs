@@ -11,6 +11,7 @@ mod receipt;
 mod replace;
 mod stamp;
 
+use jiff::tz::TimeZone;
 use crate::database::{Login, Savepoint, Session, Target};
 use crate::error::{Error, Result};
 use crate::format;
@@ -55,6 +56,8 @@ pub struct LoadJob {
 pub struct Loader {
     session: Box<dyn Session>,
     spec: TableCopy,
+    /// The zone of times without an offset, if it is known.
+    zone: Option<TimeZone>,
     load: Load,
     mapping: Mapping,
     /// The columns of the table that have got values.
@@ -97,6 +100,7 @@ impl Loader {
     /// If the database fails, the table is missing or has no transactions, or the load would change another table.
     pub fn begin(login: &Login, spec: TableCopy, load: Load, job: &LoadJob, tally: Arc<Tally>) -> Result<Option<Self>> {
         let (mut session, table, writes) = (login.connect()?, &load.table, !job.dry_run);
+        let zone = session.zone()?;
         let mapping = Mapping::new(&mut *session, &load)?;
         if !mapping.key.is_empty() {
             session.check_key(table, &mapping.key)?;
@@ -136,6 +140,7 @@ impl Loader {
         Ok(Some(Self {
             session,
             spec,
+            zone,
             load,
             mapping,
             filled: BTreeSet::new(),
@@ -216,7 +221,7 @@ impl Loader {
                     None => read.push_null(),
                 }
             }
-            let checked = fit::row(&read, columns, &self.spec, &mut fitted)
+            let checked = fit::row(&read, columns, &self.spec, self.zone.as_ref(), &mut fitted)
                 .and_then(|()| self.mapping.check_key(&origin.target, &fitted))
                 .and_then(|()| self.check_guessed_key(&origin, columns, &read));
             match checked {
@@ -233,6 +238,10 @@ impl Loader {
                 lines.clear();
                 bytes = 0;
             }
+        }
+        if let Some(doubt) = reader.doubts().first().filter(|_| !self.spec.allow_inexact) {
+            let file = name.map(|name| format!("{name}: ")).unwrap_or_default();
+            return Err(Error::Fatal(format!("{file}{doubt}. To load the file as it is, set `allow_inexact`")));
         }
         for warning in reader.warnings() {
             self.tally.warn(warning);

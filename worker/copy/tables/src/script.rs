@@ -150,13 +150,6 @@ impl Script {
             drop(session.execute(&receipt.create_table()));
         }
 
-        if let Some(zone) = session.ignored_zone() {
-            tell(format!(
-                "warning: this SQL runs in UTC, but the server's time zone is {zone}, so dates may differ from those in \
-                 other clients; set `time_zone` on the connection or the step to the time zone you want"
-            ));
-        }
-
         session.begin_script(self.spec.transaction, self.may_write())?;
         let result = result.insert(self.execute(session, stopper, tell)?);
         let of_all = |error| self.after(&self.statements, error);

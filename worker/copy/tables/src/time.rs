@@ -2,6 +2,7 @@
 //!
 //! jiff's parser takes twice as long per value, and would silently load `20260304` as a date and `23:59:60` as `23:59:59`.
 
+use jiff::tz::{AmbiguousOffset, TimeZone};
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime};
 use jiff::fmt::strtime::BrokenDownTime;
@@ -19,6 +20,8 @@ pub(crate) struct Moment {
     pub(crate) nanos: u32,
     /// The seconds by which the text was ahead of UTC.
     pub(crate) offset: i64,
+    /// Whether the text had an offset, or named UTC.
+    pub(crate) has_offset: bool,
 }
 
 fn number(digits: &[u8]) -> Option<i64> {
@@ -58,6 +61,7 @@ impl Moment {
             rest = &fraction[length..];
         }
         rest = rest.strip_prefix(b" ").unwrap_or(rest);
+        let has_offset = !rest.is_empty();
         let offset = match *rest {
             [] | [b'Z'] | [b'U', b'T', b'C'] | [b'G', b'M', b'T'] => 0,
             [sign @ (b'+' | b'-'), ..] => {
@@ -67,12 +71,24 @@ impl Moment {
             }
             _ => return None,
         };
-        Some(Self { seconds: minutes * 60 + second.unwrap_or(0) - offset, nanos, offset })
+        Some(Self { seconds: minutes * 60 + second.unwrap_or(0) - offset, nanos, offset, has_offset })
     }
 
     pub(crate) fn of_ticks(ticks: i64, per_second: i64) -> Self {
         let nanos = ticks.rem_euclid(per_second) * (1_000_000_000 / per_second);
-        Self { seconds: ticks.div_euclid(per_second), nanos: nanos as u32, offset: 0 }
+        Self { seconds: ticks.div_euclid(per_second), nanos: nanos as u32, offset: 0, has_offset: false }
+    }
+
+    /// Reads a time without an offset on the clock of a zone. Around a clock change it takes the later instant, as PostgreSQL does.
+    pub(crate) fn in_zone(self, zone: &TimeZone) -> Option<Self> {
+        let offset = match zone.to_ambiguous_timestamp(self.civil()?.0).offset() {
+            AmbiguousOffset::Unambiguous { offset }
+            | AmbiguousOffset::Gap { before: offset, .. }
+            | AmbiguousOffset::Fold { after: offset, .. } => i64::from(offset.seconds()),
+        };
+        let instant = Self { seconds: self.seconds - offset, offset, has_offset: true, ..self };
+        // 0001-01-01 and 9999-12-31 stand for "always" and "never", and must stay in range.
+        Some(if instant.civil().is_some() { instant } else { self })
     }
 
     pub(crate) fn micros(self) -> i64 {

@@ -177,9 +177,9 @@ impl Checker {
         let ValidWorkflow { definition, schedule, .. } = workflow;
         self.warnings.extend_from_slice(&workflow.warnings);
         self.warnings.extend(warnings_of(schedule, self.now).into_iter().map(|warning| warning.under("/on/schedule")));
-        self.warnings.extend(workflows::reloads::of_steps(&self.ledger, workflow, &self.planned));
 
-        let mut problems = Vec::new();
+        let reloads = workflows::reloads::of_steps(&self.ledger, workflow, &self.planned);
+        let mut problems = Vec::from_iter((!reloads.is_empty()).then(|| Problem::invalid_fields(reloads)));
         for step in &definition.steps {
             let checked = possible_jobs(step).try_for_each(|job| {
                 let job = job?;

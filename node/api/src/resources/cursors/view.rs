@@ -15,9 +15,9 @@ pub(crate) struct CursorPage {
 #[derive(Serialize, ToSchema)]
 #[schema(as = Cursor)]
 pub(crate) struct CursorView {
-    /// The cursor's name, or a generated label that starts with `unnamed-`.
+    /// The cursor's name. A default name looks like `WORKFLOW~STEP~VALUE`.
     pub(super) name: String,
-    /// Whether the cursor has an explicit name. Only named cursors survive changes to the copy's source or destination.
+    /// Whether the cursor has an explicit name. Any other cursor is deleted with its workflow or schedule.
     named: bool,
     workflow: Option<String>,
     schedule: Option<String>,

@@ -1,5 +1,11 @@
 //! `/v1/connections`: sets and lists the stores that copy jobs read and write.
 
+use crate::commit::check_feature;
+use relais_formats::SERVER_ZONE;
+use relais_protocol::access::document::Document;
+use relais_protocol::feature::Feature;
+use relais_spec::json::Json;
+use serde_json::Value;
 use super::{Change, RawSettings, SettingsView, check_nodes};
 use crate::http::problem::Problem;
 use crate::http::request::Request;
@@ -37,9 +43,31 @@ fn parse(raw: &RawSettings) -> Result<Connection, Problem> {
     Connection::parse(&raw.settings.clone().into()).map_err(|wrong| Problem::invalid_field(wrong.pointer, wrong.detail))
 }
 
+/// Gives a database connection the server's time zone by default. A stored connection without the field is from before 0.10.0.
+/// It stays in UTC until somebody chooses a zone, because its data and cursors could shift.
+pub(super) fn fill_in_time_zone(api: &Api, raw: &mut RawSettings, before: Option<&Document>) -> Result<(), Problem> {
+    let has_zones = |kind: Option<&str>| matches!(kind, Some("postgres" | "mysql"));
+    let field = |name: &str| raw.settings.get(name).and_then(Value::as_str);
+    if !has_zones(field("type")) {
+        return Ok(());
+    }
+    let is_known = check_feature(api, Some(Feature::SafeSteps), "/time_zone");
+    if let Some(zone) = field("time_zone") {
+        return if zone == SERVER_ZONE { is_known } else { Ok(()) };
+    }
+
+    let before = before.and_then(|stored| Json::parse(&stored.text).ok()).unwrap_or_default();
+    let stays_in_utc = has_zones(before.get("type").as_str().as_deref()) && before.given("time_zone").is_none();
+    if !stays_in_utc && is_known.is_ok() {
+        raw.settings.insert("time_zone".to_owned(), SERVER_ZONE.into());
+    }
+    Ok(())
+}
+
 /// `PUT /v1/connections/{name}`.
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
-    let (raw, nodes) = read(&request.body)?;
+    let (mut raw, nodes) = read(&request.body)?;
     let change = Change::begin(api, &request.caller, DocumentKind::Connection.named(name)).await?;
+    fill_in_time_zone(api, &mut raw, change.before.as_ref())?;
     raw.store(api, change, nodes).await
 }

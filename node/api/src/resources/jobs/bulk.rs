@@ -67,7 +67,7 @@ pub(crate) struct BulkOutcome {
     #[schema(required = false)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     left_out: Vec<LeftOut>,
-    /// Warnings that a retry may repeat work. Omitted if there are none.
+    /// Warnings that a retry may repeat work, or run a schedule's old definition. Omitted if there are none.
     #[schema(required = false)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Warning>,
@@ -114,7 +114,7 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
     match action {
         BulkAction::Cancel => jobs.reverse(),
         BulkAction::Retry => {
-            outcome.warnings = retry::warnings(&jobs);
+            outcome.warnings = retry::warnings(&api.backend.ledger(), &jobs);
             jobs = with_dependents(api, &request.caller, jobs).await?;
         }
         BulkAction::Delete => {}

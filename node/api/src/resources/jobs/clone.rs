@@ -20,7 +20,7 @@ use relais_protocol::jobs::state::StateName;
 use relais_protocol::json_text::members::{self, merged};
 use relais_protocol::record::Refusal;
 use relais_spec::description::{self, Change};
-use relais_spec::{Warning, json};
+use relais_spec::json;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 
@@ -47,24 +47,34 @@ pub(crate) async fn submit(api: &Api, request: &Request, text: &str) -> HandlerR
     // A job that has not succeeded can be retried.
     let may_repeat = job.state.name() != StateName::Succeeded || job.submitted_by == request.caller.name;
     match hidden::restore(api, &changed, &shown, &job.spec, Reuse::of(&request.caller, may_repeat)).await {
-        Ok(spec) => submit_spec(api, request, spec.as_bytes(), increments_warning(&job.spec)).await,
+        Ok(spec) => {
+            check_increments(&job.spec, &spec)?;
+            submit_spec(api, request, spec.as_bytes()).await
+        }
         Err(NotRestored::NoKeys) => hidden::ask_dispatcher(api, request).await,
         Err(NotRestored::Refused(problem)) => Err(problem),
     }
 }
 
-/// Only the schedule or the workflow of an incremental copy knows how far that has come.
-fn increments_warning(original: &JobSpec) -> Option<Warning> {
-    let is_incremental = original.kind() == JobKind::Copy && increments_identity(&original.payload).is_some();
-    let detail = "a clone of an incremental copy starts from the beginning, so it repeats the work of earlier runs; \
-        to get only new data, trigger the original job's schedule or workflow";
-    if is_incremental && CopyFields::of_text(&original.payload).cursor.is_given() {
-        return Some(Warning::new(
-            "/payload/cursor",
-            "the cloned job will advance this cursor, so later runs will skip any data that it copies",
-        ));
-    }
-    (is_incremental && original.run().is_some()).then(|| Warning::new("/payload", detail))
+/// Rejects a clone of an incremental copy that would deliver old data twice, or take new data away from the original.
+fn check_increments(original: &JobSpec, clone: &str) -> Result<(), Problem> {
+    let payload = members::of(clone).and_then(|fields| members::find(&fields, "payload")).unwrap_or_default();
+    let identities = [original.payload.as_str(), payload].map(increments_identity);
+    let ([Some(before), Some(now)], JobKind::Copy) = (identities, original.kind()) else { return Ok(()) };
+    let [old_name, name] = [original.payload.as_str(), payload].map(|text| CopyFields::of_text(text).cursor.name.given_json());
+
+    let detail = match name {
+        None if before == now && original.run().is_some() => {
+            "a clone of an incremental copy starts from the beginning, so it would repeat the work of earlier runs; trigger \
+             the job's schedule or workflow instead, or change the clone's destination"
+        }
+        Some(_) if name == old_name && (before != now || original.role().step().is_some()) => {
+            "the clone would advance the same cursor, so later runs would skip the data that it copies; remove `cursor`, \
+             or choose another name"
+        }
+        _ => return Ok(()),
+    };
+    Err(Problem::of_field(ProblemKind::Conflict, "/payload", detail))
 }
 
 /// Returns a spec for the same job that starts at once. The member of an array keeps its index and its input.

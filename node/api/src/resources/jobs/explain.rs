@@ -65,7 +65,7 @@ pub(crate) async fn explain(api: &Api, request: &Request, text: &str) -> Handler
         parents: relatives::parents(&ledger, &request.caller, &job),
         waiting: relatives::waiting(&ledger, &request.caller, &job),
         can_retry: is_unsuccessful && !is_part && ledger.failed_parent(&job).is_none(),
-        warnings: retry::warnings(&[Candidate::selected(&job)]),
+        warnings: retry::warnings(&ledger, &[Candidate::selected(&job)]),
     };
     drop(ledger);
     Ok(Response::json(&explanation)?.with_staleness(freshness.stale_ms))

@@ -1,5 +1,7 @@
 //! Retries: parents before their children, and with the jobs that were cancelled because a parent had not succeeded.
 
+use relais_protocol::jobs::role::JobRole;
+use relais_protocol::schedules::schedule::ScheduleName;
 use super::{each_match, resolve};
 use crate::commit::{changes_despite_refusal, commit_all, only_outcome, wait_until_applied};
 use crate::http::problem::Problem;
@@ -7,13 +9,13 @@ use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
 use crate::resources::jobs::view::JobView;
 use crate::{Api, read};
-use relais_core::ledger::JobFilter;
+use relais_core::ledger::{JobFilter, Ledger};
 use relais_protocol::cluster::history::Stamp;
 use relais_protocol::fields::{Fields, field};
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::jobs::group::GroupId;
 use relais_protocol::jobs::job::{ErrorKind, Job, JobPosition};
-use relais_protocol::jobs::spec::Origin;
+use relais_protocol::jobs::spec::{JobSpec, Origin};
 use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::time::UnixMs;
@@ -21,7 +23,8 @@ use relais_spec::Warning;
 use relais_spec::json;
 use relais_workflow::run::rounds::MAY_REPEAT_WORK;
 use serde::Deserialize;
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use utoipa::ToSchema;
 
 #[derive(Debug, Default, Deserialize, ToSchema)]
@@ -47,6 +50,8 @@ pub(crate) struct Candidate {
     /// Whether the request has named it. Otherwise it depends on one that it has named.
     pub(crate) is_selected: bool,
     has_unknown_outcome: bool,
+    /// The schedule that created it, and a hash of the work that it defined then.
+    schedule: Option<(String, u64)>,
     /// A parent is always submitted before its children. Its id may be higher, if both were in one batch.
     order: (Stamp, JobPosition),
     created_at: UnixMs,
@@ -62,6 +67,7 @@ impl Candidate {
             id: job.id,
             is_selected: true,
             has_unknown_outcome: job.has_unknown_outcome(),
+            schedule: schedule_of(job).map(|name| (name.to_owned(), hash_of_work(&job.spec))),
             order: (job.submit_stamp, job.place),
             created_at: job.created_at,
             group: is_member.then(|| GroupId::of(job.id).as_job()),
@@ -70,15 +76,43 @@ impl Candidate {
     }
 }
 
-/// Warns if the retry of these jobs may do work twice.
-pub(crate) fn warnings(jobs: &[Candidate]) -> Vec<Warning> {
+/// A job that follows a scheduled one belongs to the same run, but does other work.
+fn schedule_of(job: &Job) -> Option<&str> {
+    let run = job.role().scheduled().filter(|_| matches!(job.role(), JobRole::Plain(_)))?;
+    (run.id == job.id || run.id == GroupId::of(job.id).as_job()).then_some(run.schedule.as_str())
+}
+
+fn hash_of_work(spec: &JobSpec) -> u64 {
+    let files: Vec<_> = spec.files().iter().map(|file| (&file.path, file.sha256)).collect();
+    BuildHasherDefault::<DefaultHasher>::new().hash_one((&spec.payload, files))
+}
+
+/// Warns if the retry of these jobs may do work twice, or would run a command that has been replaced.
+pub(crate) fn warnings(ledger: &Ledger, jobs: &[Candidate]) -> Vec<Warning> {
+    unknown_outcome(jobs).into_iter().chain(changed_schedule(ledger, jobs)).collect()
+}
+
+fn changed_schedule(ledger: &Ledger, jobs: &[Candidate]) -> Option<Warning> {
+    let origins: BTreeSet<&(String, u64)> = jobs.iter().filter_map(|job| job.schedule.as_ref()).collect();
+    let (name, _) = origins.into_iter().find(|(name, work)| {
+        let stored = ScheduleName::parse(name).ok().and_then(|name| ledger.schedule(&name));
+        stored.is_some_and(|(row, _)| hash_of_work(&row.schedule.job) != *work)
+    })?;
+    let detail = format!(
+        "the schedule `{name}` has changed, but a retry runs its old definition; to run the new one, use `relais schedules \
+         trigger {name}`"
+    );
+    Some(Warning::new("/schedule", detail))
+}
+
+fn unknown_outcome(jobs: &[Candidate]) -> Option<Warning> {
     let unknown: Vec<JobId> = jobs.iter().filter(|job| job.has_unknown_outcome).map(|job| job.id).collect();
     let which = match unknown[..] {
-        [] => return Vec::new(),
+        [] => return None,
         [only] => format!("job {only}"),
         [first, ..] => format!("{} jobs, such as {first},", unknown.len()),
     };
-    vec![Warning::new("", format!("the outcome of {which} is unknown, {MAY_REPEAT_WORK}"))]
+    Some(Warning::new("", format!("the outcome of {which} is unknown, {MAY_REPEAT_WORK}")))
 }
 
 /// Responds with a job or a run that was retried.
@@ -147,5 +181,6 @@ pub(crate) async fn one(api: &Api, request: &Request, text: &str) -> HandlerResu
     if changes_despite_refusal(api, &committed).await.is_none() {
         only_outcome(committed)?;
     }
-    respond(api, (id, index), revived, warnings(&all)).await
+    let warnings = warnings(&api.backend.ledger(), &all);
+    respond(api, (id, index), revived, warnings).await
 }

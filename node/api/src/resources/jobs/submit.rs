@@ -61,14 +61,17 @@ pub(crate) fn record(id: JobId, valid: ValidSpec, submitted_by: &str) -> Record 
 
 /// `POST /v1/jobs`: responds at once, or with `wait` when the job has ended.
 pub(crate) async fn submit(api: &Api, request: &Request) -> HandlerResult {
-    submit_spec(api, request, &request.body, None).await
+    submit_spec(api, request, &request.body).await
 }
 
-/// Submits a spec in place of the request's body. The response has `warning` among its own.
-pub(crate) async fn submit_spec(api: &Api, request: &Request, body: &[u8], warning: Option<Warning>) -> HandlerResult {
+/// Submits a spec in place of the request's body.
+pub(crate) async fn submit_spec(api: &Api, request: &Request, body: &[u8]) -> HandlerResult {
     let wait = request.query.wait()?;
     let mut valid =
         spec::check_single(&request.caller.with_default_queue(body, default_queue::in_job), request.key.clone())?;
+    if let Some(error) = spec::doubled_rows(&valid.spec) {
+        return Err(Problem::invalid_fields(vec![error]));
+    }
     queue_access::check_spec(api, &request.caller, &valid.spec)?;
     Authorizer::default().check(api, &request.caller, &mut valid.spec).await?;
     trace::store(&mut valid.spec, request.trace.as_ref());
@@ -76,7 +79,6 @@ pub(crate) async fn submit_spec(api: &Api, request: &Request, body: &[u8], warni
         valid.spec.fields.set(field::Followed(()));
     }
     let mut warnings = std::mem::take(&mut valid.warnings);
-    warnings.extend(warning);
     Reviewer::new(api, &request.caller).review(&valid.spec, &mut warnings);
     if request.query.boolean("dry_run")? {
         return dry_run::respond(api, record(request.job_id(api), valid, &request.caller.name), warnings).await;

@@ -33,7 +33,8 @@ pub(super) const DONE_TWICE: &str =
 pub(crate) struct ContinueBody {
     /// Also rerun this step and all steps after it.
     pub(super) from: Option<String>,
-    /// Use the latest version of the workflow, and rerun the steps that changed.
+    /// Use the latest version of the workflow, and rerun the steps that changed. If the workflow has changed since the run
+    /// started, a retry requires `true`, `false` or a `version`.
     pub(super) latest: Option<bool>,
     /// With `latest`: don't rerun steps that succeeded, even if they changed in the latest version.
     pub(super) keep_succeeded: Option<bool>,
@@ -108,8 +109,7 @@ impl NextRound {
 
     pub(super) fn into_preview(self, api: &Api, request: &Request) -> RetryPreview {
         let warnings = self.warnings(api, request);
-        let stored_version = self.visible_workflow(api, request).and_then(|stored| version_of(&stored.job));
-        let newer_version = stored_version.filter(|stored| *stored != self.version);
+        let newer_version = self.newer_version(api, request);
 
         let running = self.plan.repeated.into_iter().filter(|step| step.reason != Reason::Marked);
         let steps = running.map(RepeatedStep::of).collect();
@@ -121,6 +121,22 @@ impl NextRound {
             steps,
             warnings,
         }
+    }
+
+    fn newer_version(&self, api: &Api, request: &Request) -> Option<String> {
+        let stored_version = self.visible_workflow(api, request).and_then(|stored| version_of(&stored.job));
+        stored_version.filter(|stored| *stored != self.version)
+    }
+
+    /// Rejects a retry that would run the old definition after a fix, unless the request says that it should.
+    pub(super) fn check_choice(&self, api: &Api, request: &Request, body: &ContinueBody) -> Result<(), Problem> {
+        let is_outdated = !self.outdated_children.is_empty() || self.newer_version(api, request).is_some();
+        if is_outdated && body.latest.is_none() && body.version.is_none() {
+            let detail = "the workflow has changed since this run started; add --latest --keep-succeeded to use the new \
+                version, or --original to use the old one (in the API, set `latest`)";
+            return Err(Problem::of_field(ProblemKind::Conflict, "/latest", detail));
+        }
+        Ok(())
     }
 
     fn visible_workflow(&self, api: &Api, request: &Request) -> Option<Schedule> {
@@ -159,10 +175,9 @@ fn newest(api: &Api, request: &Request, run: &Job) -> Result<JobSpec, Problem> {
     Ok(stored)
 }
 
-async fn plan_round(api: &Api, request: &Request) -> Result<NextRound, Problem> {
-    let body: ContinueBody = json::read_optional(&request.body)?;
+async fn plan_round(api: &Api, request: &Request, body: &ContinueBody) -> Result<NextRound, Problem> {
     let run = find(api, request).await?;
-    plan(api, request, run, &body, Wish::default())
+    plan(api, request, run, body, Wish::default())
 }
 
 /// Refuses the next rounds that a trial can't have.
@@ -257,7 +272,9 @@ fn is_done_by_another(api: &Api, schedule: &Schedule, run: &Job) -> Option<bool>
 
 /// Commits the next round of a run. Also returns the warnings that its preview would have.
 pub(super) async fn commit_round(api: &Api, request: &Request) -> Result<((JobId, Index), Vec<String>), Problem> {
-    let round = plan_round(api, request).await?;
+    let body = json::read_optional(&request.body)?;
+    let round = plan_round(api, request, &body).await?;
+    round.check_choice(api, request, &body)?;
     let (id, warnings) = (round.run.id, round.warnings(api, request));
     let (_, index) = commit(api, round.into_record()).await?;
     Ok(((id, index), warnings))
@@ -272,5 +289,6 @@ pub(crate) async fn go_on(api: &Api, request: &Request) -> HandlerResult {
 /// `POST /v1/runs/{id}:preview-retry`.
 pub(crate) async fn preview(api: &Api, request: &Request) -> HandlerResult {
     audit::nothing_changed();
-    Response::json(&plan_round(api, request).await?.into_preview(api, request))
+    let body = json::read_optional(&request.body)?;
+    Response::json(&plan_round(api, request, &body).await?.into_preview(api, request))
 }

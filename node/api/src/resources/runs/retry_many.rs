@@ -32,7 +32,8 @@ pub(crate) struct ContinueManyBody {
     ids: Option<Vec<String>>,
     /// Also rerun this step and all steps after it.
     from: Option<String>,
-    /// Use the latest version of the workflow, and rerun the steps that changed.
+    /// Use the latest version of the workflow, and rerun the steps that changed. Without `true` or `false`, runs of an older
+    /// version are rejected.
     latest: Option<bool>,
     /// With `latest`: don't rerun steps that succeeded, even if they changed in the latest version.
     keep_succeeded: Option<bool>,
@@ -97,6 +98,7 @@ impl Planner<'_> {
 
         let behind_others = Wish { claimed: Some(&self.claimed), ..Wish::default() };
         let round = retry::plan(self.api, self.request, run, &self.wish, behind_others)?;
+        round.check_choice(self.api, self.request, &self.wish)?;
         let successes = round.plan.repeated.iter().filter(|step| step.repeats_success);
         report.steps = round.plan.repeated.len();
         report.repeated_successes = successes.map(|step| step.step.clone()).collect();

@@ -5,6 +5,8 @@
 //!   PUT ─────────────────────────────────────────┴─► its hidden values ─► the checks of a submit ─► the journal
 //! ```
 
+use crate::http::problem::ProblemKind;
+use relais_workflow::cursors::Cursor;
 use super::view::SettingsView;
 use super::{parse_name, result};
 use crate::commit::{check_feature, only_outcome, wait_until_applied};
@@ -21,7 +23,7 @@ use crate::resources::jobs::view::JobTemplateView;
 use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
-use relais_formats::{CopyFields, Record as _, increments_identity};
+use relais_formats::{CopyFields, Input, Record as _, increments_identity};
 use relais_protocol::access::redaction::replaced;
 use relais_protocol::fields::field;
 use relais_protocol::jobs::kind::JobKind;
@@ -98,7 +100,7 @@ async fn store(api: &Api, request: &Request, name: &str, body: &str, before: Opt
     let mut warnings = review(api, request, &set.schedule, warnings);
     if let Some(before) = &before {
         set.schedule.fields.extend(before.fields.project().cloned().map(field::Project));
-        warnings.extend(increments_warning(&before.job, &set.schedule.job));
+        check_cursor_name(api, &before.job, &set.schedule.job)?;
         warnings.extend((request.method == "PUT").then(|| resets_warning(before, &set.schedule, &body)).flatten());
     }
     let name = set.schedule.name.clone();
@@ -150,23 +152,26 @@ fn with_stored_numbers(mut job: String, before: &JobSpec) -> String {
     job
 }
 
-/// Warns if an incremental copy will not continue where its last run has ended.
-pub(crate) fn increments_warning(before: &JobSpec, after: &JobSpec) -> Option<Warning> {
-    let has_other_ends = identity(before)? != identity(after)?;
-    let name_in = |job: &JobSpec| CopyFields::of_text(&job.payload).cursor.name.given_json();
-
-    let anew = "so the next run starts from the beginning and copies everything again";
-    let detail = match (name_in(before), name_in(after)) {
-        (None, None) if has_other_ends => format!(
-            "this incremental copy's source or destination changed, {anew}; to continue where the copy left off, add `cursor: \
-             {{name: NAME}}` (--cursor) before the next run starts"
-        ),
-        (Some(old), new) if new.as_ref() != Some(&old) => {
-            format!("the copy no longer uses the cursor {old}, {anew}; to avoid this, keep the old cursor name")
-        }
-        _ => return None,
+/// Rejects a change after which an incremental copy would deliver its old data to the same place again.
+pub(crate) fn check_cursor_name(api: &Api, before: &JobSpec, after: &JobSpec) -> Result<(), Problem> {
+    if identity(before).is_none() || identity(after).is_none() {
+        return Ok(());
+    }
+    let [before, after] = [before, after].map(|job| CopyFields::of_text(&job.payload));
+    let Some(name) = before.cursor.name.as_str().filter(|name| Some(name) != after.cursor.name.as_str().as_ref()) else {
+        return Ok(());
     };
-    Some(Warning::new("/job/payload", detail))
+
+    let cursors = Cursor::all_named(&api.backend.ledger(), &name).map_err(|why| Problem::new(ProblemKind::Internal, why))?;
+    let place = |copy: &CopyFields| [&*copy.to.end.connection, &*copy.to.end.path, &*copy.to.end.table].map(Input::as_written);
+    if cursors.is_empty() || place(&before) != place(&after) {
+        return Ok(());
+    }
+    let detail = format!(
+        "the copy would no longer use the cursor `{name}`, so it would copy old data again; keep that name. To start over, \
+         first run `relais cursors delete {name}`"
+    );
+    Err(Problem::invalid_field("/job/payload/cursor", detail))
 }
 
 /// Names the values that a schedule loses because `body` leaves them out.

@@ -1,9 +1,9 @@
-//! Compares the folder that a workflow watches with connections and stored workflows, to warn of files that start a second run.
+//! Compares the folder that a workflow watches with connections and stored workflows, to reject changes that let a file start a second run.
 
 use crate::http::request::Caller;
 use relais_core::ledger::Ledger;
 use relais_protocol::access::document::DocumentKind;
-use relais_spec::Warning;
+use relais_spec::FieldError;
 use relais_spec::access::Planned;
 use relais_spec::json::Json;
 use relais_workflow::{ValidWorkflow, WatchedFolder};
@@ -11,30 +11,30 @@ use relais_workflow::{ValidWorkflow, WatchedFolder};
 /// The fields of a connection that say which store it leads to.
 const OF_STORE: [&str; 7] = ["endpoint", "host", "port", "user", "bucket", "account", "container"];
 
-/// Returns the warnings that need no stored workflow.
-pub(crate) fn of_steps(ledger: &Ledger, workflow: &ValidWorkflow, planned: &Planned) -> Vec<Warning> {
+/// Returns the errors that need no stored workflow.
+pub(crate) fn of_steps(ledger: &Ledger, workflow: &ValidWorkflow, planned: &Planned) -> Vec<FieldError> {
     let roots = |name: &str| root_of(ledger, planned, name);
     let folder = workflow.schedule.definition().watch().and_then(|watch| WatchedFolder::of(watch, &roots));
-    folder.map(|folder| folder.warnings_of_steps(&workflow.definition, &roots)).unwrap_or_default()
+    folder.map(|folder| folder.errors_of_steps(&workflow.definition, &roots)).unwrap_or_default()
 }
 
-pub(super) fn warnings(ledger: &Ledger, caller: &Caller, workflow: &ValidWorkflow, planned: &Planned) -> Vec<Warning> {
+pub(super) fn errors(ledger: &Ledger, caller: &Caller, workflow: &ValidWorkflow, planned: &Planned) -> Vec<FieldError> {
     let roots = |name: &str| root_of(ledger, planned, name);
     let stored_roots = |name: &str| root_of(ledger, &Planned::new(), name);
     let Some(watch) = workflow.schedule.definition().watch() else { return Vec::new() };
     let Some(folder) = WatchedFolder::of(watch, &roots) else { return Vec::new() };
-    let mut warnings = of_steps(ledger, workflow, planned);
+    let mut errors = of_steps(ledger, workflow, planned);
 
     let visible = ledger.schedules().map(|(row, _)| &row.schedule).filter(|schedule| caller.may_use_job(&schedule.job));
     let stored: Vec<_> = visible.filter_map(|schedule| schedule.definition().watch()).collect();
     if let Some(before) = stored.iter().find(|other| other.workflow == watch.workflow) {
         let before = WatchedFolder::of(before, &stored_roots);
-        warnings.extend(before.and_then(|before| folder.warning_of_change(&before)));
+        errors.extend(before.and_then(|before| folder.error_of_change(&before)));
     } else {
         let mut others = stored.iter().filter_map(|other| WatchedFolder::of(other, &stored_roots));
-        warnings.extend(others.find_map(|other| folder.warning_of_twin(&other)));
+        errors.extend(others.find_map(|other| folder.error_of_twin(&other)));
     }
-    warnings
+    errors
 }
 
 /// Returns a text that is equal for two connections with the same root.

@@ -37,6 +37,9 @@ pub(super) struct RetryRuns {
     /// With --latest, don't rerun steps that succeeded, even if they changed
     #[arg(long, requires = "latest")]
     keep_succeeded: bool,
+    /// Use the version that each run started with, even if the workflow has changed
+    #[arg(long, conflicts_with = "latest")]
+    original: bool,
     /// Retry the runs even if doing so could skip or repeat work
     #[arg(long)]
     despite_warnings: bool,
@@ -102,7 +105,7 @@ impl RetryRuns {
         let body = json!({
             "ids": ids,
             "from": self.from,
-            "latest": self.latest,
+            "latest": (self.latest || self.original).then_some(self.latest),
             "keep_succeeded": self.keep_succeeded,
             "despite_warnings": self.despite_warnings,
         });

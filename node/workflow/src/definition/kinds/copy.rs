@@ -1,5 +1,6 @@
 //! A step with `copy`. Unlike a plain copy, it can read and write the files that the steps of its run pass on.
 
+use relais_protocol::feature::Feature;
 use super::Kind;
 use crate::definition::copy_step::{CommitPoint, CopyStep};
 use crate::definition::job::{Expressions, Work};
@@ -43,7 +44,7 @@ impl Kind for Copy {
     }
 }
 
-pub(crate) fn payload(copy: &CopyStep) -> Json {
+pub(crate) fn payload(copy: &CopyStep, rules: u16) -> Json {
     let CopyFields { from, to, cursor, .. } = &copy.fields;
     let mut payload = copy.fields.json().clone();
 
@@ -56,6 +57,9 @@ pub(crate) fn payload(copy: &CopyStep) -> Json {
     // The job only needs to know that its cursor moves later. The driver decides when.
     if let CommitPoint::After(_) = CommitPoint::read(&cursor.commit) {
         payload = cursor.commit.replaced_in(&payload, Commit::Run.as_str().into());
+    } else if copy.commit() == Some(&CommitPoint::Consumers) && Feature::SafeSteps.is_in(rules) {
+        let name = cursor.name.given_json().map(|name| ("name", name));
+        payload = payload.with("cursor", Json::map(name.into_iter().chain([("commit", Commit::Run.as_str().into())])));
     }
     payload
 }

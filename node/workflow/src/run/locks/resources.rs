@@ -192,6 +192,13 @@ impl Locks {
                 for [name] in known.for_each_item(step, [name]) {
                     self.add(Resource::Cursor { queue: step.queue.clone(), name }, mode);
                 }
+            } else if mode == Mode::ForCursor {
+                // The step's name is left out, because its cursor follows it when it is renamed.
+                let values = load.copy.values_in_default_name().into_iter();
+                let name: String = values.map(|path| format!("~${{{{ {} }}}}", path.join("."))).collect();
+                for [name] in known.for_each_item(step, [&format!("{}~{name}", workflow.name)]) {
+                    self.add(Resource::Cursor { queue: step.queue.clone(), name }, mode);
+                }
             }
         }
     }

@@ -1,5 +1,7 @@
 //! Decides whether a retry loads its data again, because another run may have emptied or replaced its tables. See [`locks`].
 
+use crate::run::consumption::Consumption;
+use relais_formats::{Answer, Commit, CopyFields, Record};
 use super::{Plan, Reason, Wish};
 use crate::definition::copy_step::Write;
 use crate::definition::links::Wait;
@@ -7,7 +9,7 @@ use crate::definition::staging::Load;
 use crate::definition::{Need, Step, Workflow};
 use crate::run::clock;
 use crate::run::locks::{self, Locks};
-use crate::run::state::{Progress, Source, StepState};
+use crate::run::state::{Progress, Source, StepState, last_jobs_of};
 use crate::run::versions::Versions;
 use relais_protocol::ids::JobId;
 use relais_protocol::jobs::job::{ErrorKind, Job};
@@ -56,11 +58,23 @@ impl<'a, S: Source> Restart<'a, S> {
     /// Returns whether a step that the plan runs still depends on the table of a load.
     fn is_needed(&self, load: Load<'_>, plan: &Plan) -> bool {
         let runs = |at: usize| plan.runs(&self.workflow.steps[at]);
+        if load.awaits_use_of_artifacts() && self.is_only_receiver(load) {
+            return false;
+        }
         if load.has_consumers() || load.copy.defers_commit() {
             return self.was_aborted || runs(load.at) || load.merges().into_iter().any(runs);
         }
         // The second half of "empty the table, then fill it" would add to the rows of the other run.
         load.copy.only_appends() && runs(load.at)
+    }
+
+    /// Returns whether no other run can receive the artifacts of a copy: its cursor has passed them already, or it stops other
+    /// runs because a step has used some of them.
+    fn is_only_receiver(&self, load: Load<'_>) -> bool {
+        let has_waited = |job: Job| CopyFields::of_text(&job.spec.payload).cursor.commit.is(&Commit::Run) == Answer::Yes;
+        let consumption = Consumption::read(self.source, &Versions::default(), self.run, load, None);
+        !last_jobs_of(self.source, self.run, load.step).any(has_waited)
+            || consumption.is_ok_and(|consumption| consumption.of(None).used_by.is_some())
     }
 
     /// Adds the loads that this plan depends on. Returns whether the plan must be made again.

@@ -29,7 +29,7 @@ const EXACT_COLLATIONS: &str = "'utf8mb4_nopad_bin', 'utf8mb4_0900_bin'";
 pub(super) struct Mysql {
     connection: Conn,
     driver: Driver,
-    /// The zone that the user has chosen. A copy may have left it for UTC.
+    /// The zone in which the session began, if its rules are known. A copy may have left it for UTC.
     zone: Option<TimeZone>,
     is_in_utc: bool,
 }
@@ -53,10 +53,10 @@ impl Mysql {
             .prefer_socket(false)
             .tcp_keepalive(Some(login.timeout))
             .ssl_opts(tls)
-            .init(vec!["SET NAMES utf8mb4", "SET time_zone = '+00:00', default_storage_engine = InnoDB"]);
+            .init(vec!["SET NAMES utf8mb4", "SET default_storage_engine = InnoDB"]);
         let driver = Driver::new()?;
         let connection = driver.within(login.timeout, Conn::new(options))??;
-        let mut session = Self { connection, driver, zone: server.time_zone.clone(), is_in_utc: true };
+        let mut session = Self { connection, driver, zone: server.time_zone.clone(), is_in_utc: false };
         zone::enter(&mut session)?;
         Ok(session)
     }
@@ -101,8 +101,8 @@ impl Session for Mysql {
         Dialect::Mysql
     }
 
-    fn ignored_zone(&mut self) -> Option<String> {
-        zone::ignored(self)
+    fn zone(&mut self) -> Result<Option<TimeZone>> {
+        Ok(self.zone.clone())
     }
 
     fn with_instants_in_utc(&mut self, query: &str, columns: &[Column]) -> Result<Option<String>> {

@@ -65,13 +65,15 @@ impl Postgres {
     }
 
     fn settings(&self) -> String {
-        let zone = self.zone.as_ref().and_then(TimeZone::iana_name).unwrap_or("UTC");
-        format!("SET LOCAL TimeZone = '{zone}'; {SETTINGS}")
+        match self.zone.as_ref().and_then(TimeZone::iana_name) {
+            Some(zone) => format!("SET LOCAL TimeZone = '{zone}'; {SETTINGS}"),
+            None => SETTINGS.to_owned(),
+        }
     }
 
     /// Gives the instants in rows the offset of UTC, if the server would read them in another zone.
     fn with_offsets<'a>(&self, target: &Target, rows: &'a [Row]) -> Cow<'a, [Row]> {
-        if self.zone.is_none() || !target.columns.iter().any(|column| column.kind.is_instant()) {
+        if self.zone == Some(TimeZone::UTC) || !target.columns.iter().any(|column| column.kind.is_instant()) {
             return Cow::Borrowed(rows);
         }
 
@@ -112,14 +114,12 @@ impl Session for Postgres {
         Dialect::Postgres
     }
 
-    fn ignored_zone(&mut self) -> Option<String> {
+    fn zone(&mut self) -> Result<Option<TimeZone>> {
         if self.zone.is_some() {
-            return None;
+            return Ok(self.zone.clone());
         }
-        // London differs from UTC only in the summer.
-        let query = "SELECT current_setting('TimeZone') \
-            WHERE extract(timezone FROM now()) <> 0 OR extract(timezone FROM now() + interval '6 months') <> 0";
-        self.texts(query).ok()?.pop()
+        let name = self.texts("SELECT current_setting('TimeZone')")?.pop().unwrap_or_default();
+        Ok(TimeZone::get(&name).or_else(|_| TimeZone::posix(&name)).ok())
     }
 
     fn utc_suffix(&self) -> &'static str {

@@ -19,10 +19,10 @@ use std::fs::File;
 const MERGED_CELLS: &str = "the sheet contains merged cells, and only the first cell in each merged range has a \
     value; unmerge the cells and fill in the missing values";
 const TOTALS_LEFT_OUT: &str = "the totals row of an Excel table was skipped";
-const TOTALS_LOADED: &str = "a row that sums a column was loaded as data; remove it if it is a totals row";
+const TOTALS_LOADED: &str = "a row sums a column, and can't be told from data; remove it if it is a totals row";
 const TABLES_UNREADABLE: &str =
     "the workbook's table definitions can't be read, so a totals row may have been loaded as data";
-const PADDING_UNKNOWN: &str = "numbers with a conditional format were loaded without the leading zeros that Excel may show; \
+const PADDING_UNKNOWN: &str = "numbers with a conditional format lack the leading zeros that Excel may show; \
     use a plain format like 00000, or store them as text";
 const ONLY_ZEROS: &str = "every formula has a saved result of 0, so the workbook may never have been calculated; open it \
     in Excel and save it";
@@ -229,6 +229,11 @@ impl Reader for XlsxReader {
 
     fn has_left_out_rows(&self) -> bool {
         self.has_left_out_rows
+    }
+
+    fn doubts(&self) -> Vec<&'static str> {
+        let changes_values = |warning: &&str| [TOTALS_LOADED, ONLY_ZEROS, MERGED_CELLS, PADDING_UNKNOWN].contains(warning);
+        self.warnings().into_iter().filter(changes_values).collect()
     }
 
     fn warnings(&self) -> Vec<&'static str> {

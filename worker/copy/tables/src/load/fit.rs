@@ -1,5 +1,6 @@
 //! Brings values into a form that each database reads alike. It refuses what a database would round or guess silently.
 
+use jiff::tz::TimeZone;
 use crate::error::{Error, Result};
 use crate::number::Number;
 use crate::row::{Clock, Column, Guard, Row, Type, bytes};
@@ -15,6 +16,7 @@ type Fit = std::result::Result<bool, &'static str>;
 
 const NO_NUMBER: &str = "is not a number like 1234.5 (for a decimal comma, set `format.decimal`)";
 const NO_DATE: &str = "is not a date like 2026-12-31 (for other formats, set `format.date`)";
+const UNKNOWN_ZONE: &str = "has no offset, and the server's time zone is unknown (set the connection's `time_zone`)";
 const STRAY_NUMBER: &str = "is a number, but not a plausible Julian day or Unix time (in Excel, format the cell as a \
     date; for a date like 20261231, set `format.date`; to store the number as it is, set `allow_inexact`)";
 
@@ -23,7 +25,7 @@ const JULIAN_DAYS: Range<f64> = 1_721_425.5..5_373_484.5;
 /// March 1973, the first Unix time with more digits than `20261231`.
 const UNIX_SECONDS_MIN: f64 = 1e8;
 
-pub(super) fn row(read: &Row, columns: &[Column], spec: &TableCopy, out: &mut Row) -> Result<()> {
+pub(super) fn row(read: &Row, columns: &[Column], spec: &TableCopy, zone: Option<&TimeZone>, out: &mut Row) -> Result<()> {
     read.check()?;
     out.clear();
     // The user has not chosen the types of such a table, so a postal code may have got a column of numbers.
@@ -50,8 +52,8 @@ pub(super) fn row(read: &Row, columns: &[Column], spec: &TableCopy, out: &mut Ro
             true if text.contains('.') => Err("contains a decimal point, but `format.decimal` is a comma"),
             true => value(&text.replace(',', "."), kind, out),
             false => match spec.format.date.as_deref().filter(|_| is_date(kind) && !text.trim().is_empty()) {
-                Some(pattern) => date(text.trim(), pattern, kind, out),
-                None => value(text, kind, out),
+                Some(pattern) => date(text.trim(), pattern, kind, zone, out),
+                None => in_zone(text, kind, zone, out),
             },
         };
         if !fit.map_err(|problem| Error::bad_value(name, text, problem))? && !spec.allow_inexact {
@@ -76,13 +78,26 @@ fn is_date(kind: &Type) -> bool {
     kind.has_date() || *kind == Type::Guarded(Guard::DateText)
 }
 
-fn date(text: &str, pattern: &str, kind: &Type, out: &mut Row) -> Fit {
+fn date(text: &str, pattern: &str, kind: &Type, zone: Option<&TimeZone>, out: &mut Row) -> Fit {
     match to_iso(text, pattern) {
-        Some(iso) => value(&iso, kind, out),
+        Some(iso) => in_zone(&iso, kind, zone, out),
         // The name of a folder can have a date of ISO 8601, whatever the files have.
-        None if !pattern.starts_with("%Y-") && Moment::parse(text).is_some() => value(text, kind, out),
+        None if !pattern.starts_with("%Y-") && Moment::parse(text).is_some() => in_zone(text, kind, zone, out),
         None => Err("does not match `format.date`"),
     }
+}
+
+/// Like [`value`], but reads an instant without an offset in the session's zone.
+fn in_zone(text: &str, kind: &Type, zone: Option<&TimeZone>, out: &mut Row) -> Fit {
+    if let Type::Timestamp { digits, has_zone: true } = *kind
+        && zone != Some(&TimeZone::UTC)
+        && let Some(local) = Moment::parse(text.trim()).filter(|moment| !moment.has_offset)
+    {
+        let instant = local.in_zone(zone.ok_or(UNKNOWN_ZONE)?).and_then(Moment::civil);
+        out.push_display(instant.ok_or("is outside the years 1 to 9999")?);
+        return Ok(local.nanos % 10_u32.pow(9 - digits) == 0);
+    }
+    value(text, kind, out)
 }
 
 /// Writes a JSON value as an array of PostgreSQL, or as an item of one.

@@ -7,19 +7,25 @@ use super::Mysql;
 use crate::database::{Session, Target, messages};
 use crate::error::{Error, Result};
 use crate::row::Column;
+use jiff::Timestamp;
 use jiff::civil::DateTime;
-use jiff::tz::{AmbiguousOffset, TimeZone};
+use jiff::tz::{self, AmbiguousOffset, Offset, TimeZone};
 use mysql_async::prelude::Queryable;
 use relais_formats::Relation;
 
 const UNKNOWN_TIME_ZONE: u16 = 1_298;
 
-/// Moves the session from UTC to the zone that the user has chosen.
+/// Moves the session to the zone that the user has chosen, or finds out which one the server has given it.
 pub(super) fn enter(session: &mut Mysql) -> Result<()> {
     let name = match session.zone.as_ref().and_then(TimeZone::iana_name) {
         // Without its tables of zones, a server does not even know these names.
-        None | Some("UTC" | "Etc/UTC") => return Ok(()),
+        Some("UTC" | "Etc/UTC") => return leave(session),
         Some(name) => name,
+        None => {
+            session.zone = identify(session)?;
+            session.is_in_utc = session.zone == Some(TimeZone::UTC);
+            return Ok(());
+        }
     };
     match session.driver.run(session.connection.query_drop(format!("SET time_zone = '{name}'"))) {
         Err(mysql_async::Error::Server(error)) if error.code == UNKNOWN_TIME_ZONE => {
@@ -30,7 +36,6 @@ pub(super) fn enter(session: &mut Mysql) -> Result<()> {
         }
         result => result?,
     }
-    session.is_in_utc = false;
     Ok(())
 }
 
@@ -91,22 +96,35 @@ pub(super) fn with_instants_in_utc(session: &mut Mysql, query: &str, columns: &[
     Ok(Some(wrapped("")))
 }
 
-/// See [`Session::ignored_zone`].
-pub(super) fn ignored(session: &mut Mysql) -> Option<String> {
-    if session.zone.is_some() {
-        return None;
+/// Returns the session's zone. Most servers call it `SYSTEM`, so this looks for a zone with the same offset in each of the
+/// last 1,000 weeks, up to half a year from now.
+fn identify(session: &mut Mysql) -> Result<Option<TimeZone>> {
+    let name = session.driver.run(session.connection.query_first::<String, _>("SELECT @@session.time_zone"))?;
+    if let Some(named) = name.and_then(|name| TimeZone::get(&name).ok()) {
+        return Ok(Some(named));
     }
-    // London differs from UTC only in the summer.
-    let query = "SELECT IF(@@global.time_zone = 'SYSTEM', @@system_time_zone, @@global.time_zone) \
-        FROM (SELECT UTC_TIMESTAMP() AS moment UNION ALL SELECT UTC_TIMESTAMP() + INTERVAL 6 MONTH) AS seasons \
-        WHERE CONVERT_TZ(moment, '+00:00', @@global.time_zone) <> moment";
-    session.driver.run(session.connection.query_first::<Option<String>, _>(query)).ok()?.flatten()
+
+    let digits = (0..10).map(|digit| format!("SELECT {digit} AS digit")).collect::<Vec<_>>().join(" UNION ALL ");
+    let query = format!(
+        "SELECT instant, TIMESTAMPDIFF(SECOND, '1970-01-01', FROM_UNIXTIME(instant)) - instant FROM \
+         (SELECT CAST(UNIX_TIMESTAMP() AS SIGNED) + 604800 * (26 - a.digit - 10 * b.digit - 100 * c.digit) AS instant \
+         FROM ({digits}) AS a, ({digits}) AS b, ({digits}) AS c) AS weeks"
+    );
+    let offsets: Vec<(i64, Option<i32>)> = session.driver.run(session.connection.query(query))?;
+    let fits = |zone: &TimeZone| {
+        let offset_at = |second: i64| Some(zone.to_offset(Timestamp::from_second(second).ok()?).seconds());
+        offsets.iter().all(|(second, offset)| offset.is_none() || offset_at(*second) == *offset)
+    };
+
+    let fixed = offsets.iter().find_map(|(_, offset)| Offset::from_seconds((*offset)?).ok()).map(TimeZone::fixed);
+    let named = || tz::db().available().filter_map(|name| TimeZone::get(name.as_str()).ok()).find(fits);
+    Ok(fixed.filter(fits).or_else(named))
 }
 
-/// Returns the offset of a time in the result of a job, like `-05:00`. A time that the clocks repeat has none.
+/// Returns the offset of a time in the result of a job, like `-05:00`. A time that the clocks repeat has none, nor has
+/// one in an unknown zone.
 pub(super) fn offset_of(local: &str, zone: Option<&TimeZone>) -> Option<String> {
-    let Some(zone) = zone else { return Some("+00:00".to_owned()) };
-    let readings = zone.to_ambiguous_timestamp(local.parse::<DateTime>().ok()?).offset();
+    let readings = zone?.to_ambiguous_timestamp(local.parse::<DateTime>().ok()?).offset();
     let AmbiguousOffset::Unambiguous { offset } = readings else {
         messages::tell(
             "warning",
