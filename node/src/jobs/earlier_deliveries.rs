@@ -2,7 +2,7 @@
 //! run still needs them.
 
 use relais_core::ledger::Ledger;
-use relais_formats::{CopyFields, CopySpec, Record as _, increments_identity};
+use relais_formats::{Commit, CopyFields, CopySpec, Record as _, increments_identity};
 use relais_protocol::ids::JobId;
 use relais_protocol::jobs::file::JobFile;
 use relais_protocol::jobs::group::GroupId;
@@ -11,6 +11,7 @@ use relais_protocol::jobs::kind::JobKind;
 use relais_protocol::jobs::role::WorkflowRun;
 use relais_protocol::jobs::state::StateName;
 use relais_protocol::json_text::Json;
+use relais_workflow::cursors;
 use std::collections::BTreeMap;
 
 /// Returns the files of earlier attempts, of earlier rounds under any step's name, and of the children that this run replaces.
@@ -27,10 +28,16 @@ pub(crate) fn files(ledger: &Ledger, job: &Job, spec: &CopySpec, target: &str) -
     };
     let mut earlier: Vec<Job> =
         runs.into_iter().flat_map(|id| ledger.step_jobs(id, JobKind::Copy)).filter(is_same_copy).collect();
+    let waits = spec.commit() == Commit::Run;
+    earlier.retain(|other| cursors::stays_with_its_run(&|| ledger, other));
+    if waits && earlier.is_empty() {
+        return None;
+    }
     earlier.sort_by_key(|other| other.created_at);
 
     let mut files = BTreeMap::new();
-    for other in earlier.iter().chain([job]) {
+    // While a cursor waits, the files of a failed attempt are still new.
+    for other in earlier.iter().chain((!waits).then_some(job)) {
         // Another step may take other files of the same folder.
         let has_same_patterns = patterns_of(other) == patterns_of(job);
         for file in other.kept_files() {

@@ -2,7 +2,7 @@
 
 use crate::jobs::earlier_deliveries;
 use relais_core::ledger::Ledger;
-use relais_formats::{Commit, CopySpec, CopyTask, End, pin_window};
+use relais_formats::{CopySpec, CopyTask, End, pin_window};
 use relais_protocol::jobs::file::JobFile;
 use relais_protocol::jobs::job::Job;
 use relais_protocol::jobs::role::WorkflowRun;
@@ -34,10 +34,5 @@ pub(crate) fn files(ledger: &Ledger, job: &Job, spec: &CopySpec, task: &CopyTask
         return Some(wanted.map(|file| JobFile { mode: file.mode | 0o644, ..file.clone() }).collect());
     }
     let End::Artifacts(target) = &spec.to else { return None };
-    // With `commit: run`, the files of a failed run are still new, and those of a successful one were used.
-    if spec.is_incremental() && spec.commit() == Commit::Step {
-        earlier_deliveries::files(ledger, job, spec, &task.expand(target))
-    } else {
-        None
-    }
+    if spec.is_incremental() { earlier_deliveries::files(ledger, job, spec, &task.expand(target)) } else { None }
 }

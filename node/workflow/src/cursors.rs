@@ -31,3 +31,4 @@ pub use moves::{after_attempt, warnings, why_not_moved};
 pub use nothing_new::{check_repeat, expects_no_rows};
 pub use open::{name_of, open};
 pub use store::Cursor;
+pub use unconsumed::stays_with_its_run;

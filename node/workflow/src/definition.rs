@@ -33,12 +33,12 @@ pub use kinds::StepKind;
 pub use starts::Hook;
 pub use step::Step;
 
-use relais_protocol::feature::Feature;
 use crate::definition::copy_step::{Values, Write};
 use crate::definition::params::Param;
 use crate::names::{Ordered, unknown};
 use relais_core::ledger::Ledger;
 use relais_formats::{PayloadFields, ScanFields};
+use relais_protocol::feature::Feature;
 use relais_protocol::jobs::file::pieces_of;
 use relais_protocol::workflows::watch::Watch;
 use relais_protocol::workflows::workflow::Version;
@@ -166,7 +166,9 @@ impl Workflow {
                 let replaces_rows = copy.reads_rows && copy.write == Write::Replace && copy.has_default_commit();
                 replaces_rows || copy.fields.cursor.is_given() && copy.cursor_name().is_none()
             });
-            limit.map(|limit| format!("/steps/{}/{}", step.name, limit.name())).or(of_cursor.then(|| step.pointer("/payload/cursor")))
+            limit
+                .map(|limit| format!("/steps/{}/{}", step.name, limit.name()))
+                .or(of_cursor.then(|| step.pointer("/payload/cursor")))
         };
         Some((Feature::SafeSteps, self.steps.iter().find_map(newer)?))
     }

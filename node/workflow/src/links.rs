@@ -210,7 +210,10 @@ impl<'a> Graph<'a> {
             detail,
             is_error: false,
         };
-        let error = |others: Vec<String>, pointer: &str, detail: String| Finding { is_error: true, ..warning(others, pointer, detail) };
+        let error = |others: Vec<String>, pointer: &str, detail: String| Finding {
+            is_error: true,
+            ..warning(others, pointer, detail)
+        };
         let year_of = |followed: &Followed| pairing::Year::of(followed, self.clock_of(&followed.name)?);
 
         let mut found = Vec::new();

@@ -176,7 +176,8 @@ impl Connection {
         fields.check_names_for(&fields.r#type.get()?)?;
         let service = read_service(fields)?;
         // A database has no bandwidth limit, and its `time_zone` may be `server`.
-        let bandwidth = if matches!(service, Service::Database(_)) { Timetable::default() } else { Timetable::read(&fields.rate)? };
+        let bandwidth =
+            if matches!(service, Service::Database(_)) { Timetable::default() } else { Timetable::read(&fields.rate)? };
         Ok(Self {
             service,
             bandwidth,

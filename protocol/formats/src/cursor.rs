@@ -79,9 +79,11 @@ impl CursorSpec {
 fn name(text: &str) -> Result<String, String> {
     check_name(text).map_err(|rule| format!("\"{text:.80}\" is not a valid cursor name: {rule}"))?;
     if text.starts_with(UNNAMED_PREFIX) {
-        return Err("this prefix is reserved for the labels that earlier versions generated; choose a different name (the \
+        return Err(
+            "this prefix is reserved for the labels that earlier versions generated; choose a different name (the \
              cursor will keep its position)"
-            .into());
+                .into(),
+        );
     }
     Ok(text.to_owned())
 }

@@ -45,7 +45,7 @@ pub use command::{
     check_array_input, string_bytes_max,
 };
 pub use complete::{OwnFiles, QUIET_MS};
-pub use connection::database::{SERVER_ZONE, Database, DatabaseServer};
+pub use connection::database::{Database, DatabaseServer, SERVER_ZONE};
 pub use connection::fields::{ConnectionFields, Tls};
 pub use connection::{Azure, Connection, Http, KeyId, S3, Secret, Service, ServicePrincipal, Sftp};
 pub use copy::fields::{CopyFields, EndFields, SourceFields, TargetFields};

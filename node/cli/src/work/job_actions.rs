@@ -133,7 +133,10 @@ impl Cancel {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         if self.bulk.is_selected(&self.ids)? {
             let body = cancel_body(self.reason).to_string();
-            return self.bulk.run(self.options.printer(), &self.options.client()?, "cancel", body, Consent::default()).await;
+            return self
+                .bulk
+                .run(self.options.printer(), &self.options.client()?, "cancel", body, Consent::default())
+                .await;
         }
         cancel(&self.options, &self.ids, self.reason).await
     }
@@ -163,7 +166,10 @@ pub(crate) async fn cancel(options: &ClientOptions, ids: &[JobRef], reason: Opti
 impl Delete {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
         if self.bulk.is_selected(&self.ids)? {
-            return self.bulk.run(self.options.printer(), &self.options.client()?, "delete", "{}".to_owned(), Consent::default()).await;
+            return self
+                .bulk
+                .run(self.options.printer(), &self.options.client()?, "delete", "{}".to_owned(), Consent::default())
+                .await;
         }
         delete::by_ids(&self.options, &self.ids).await
     }
@@ -194,7 +200,10 @@ impl Retry {
         };
         let has_only_ids = !self.ids.is_empty() && !self.bulk.all && self.bulk.filter.is_empty();
         if !has_only_ids && self.bulk.is_selected(&self.ids)? {
-            return self.bulk.run(self.options.printer(), &self.options.client()?, "retry", body.to_string(), consent).await;
+            return self
+                .bulk
+                .run(self.options.printer(), &self.options.client()?, "retry", body.to_string(), consent)
+                .await;
         }
         let code = for_each_id(&self.options, &self.ids, "retry", &body, consent, |_, job| {
             format!("{} is {}{}", job.id, job.state, with_dependents(job.retried_dependents))
@@ -320,9 +329,7 @@ async fn post_action(
         }
     }
     if consent.is_dry_run {
-        let why = format!(
-            "{id} is not a workflow run; for jobs, --dry-run requires a filter"
-        );
+        let why = format!("{id} is not a workflow run; for jobs, --dry-run requires a filter");
         return Err(Failure::Usage(why));
     }
 
@@ -379,7 +386,14 @@ impl BulkSelection {
     }
 
     /// Posts `/v1/jobs:action` for all selected jobs. At a terminal, asks before.
-    async fn run(&self, printer: Printer, client: &Client, action: &str, body: String, consent: Consent) -> Result<u8, Failure> {
+    async fn run(
+        &self,
+        printer: Printer,
+        client: &Client,
+        action: &str,
+        body: String,
+        consent: Consent,
+    ) -> Result<u8, Failure> {
         self.filter.warn_of_unknown_names(client).await?;
         let asks = !self.dry_run && !self.yes && printer.can_ask();
         if asks {

@@ -2,7 +2,6 @@
 //! on the time and on the cluster.
 
 use crate::FieldError;
-use relais_protocol::jobs::spec::JobSpec;
 use crate::job::raw::{RawRequires, RawRetry, RawSpec};
 use crate::json::Json;
 use crate::warning::Warning;
@@ -10,6 +9,7 @@ use relais_formats::Payload;
 use relais_formats::{Record, RequestFields};
 use relais_protocol::access::document::SecretRef;
 use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::spec::JobSpec;
 use relais_protocol::size::parse_bytes;
 use relais_protocol::time::{duration_text, is_plain_number};
 

@@ -4,8 +4,8 @@
 //! `env`, a backup is deleted along with the job's temporary directory.
 
 use super::ValidSpec;
-use crate::FieldError;
 use super::code::code_positions;
+use crate::FieldError;
 use crate::json::{Json, escaped};
 use crate::warning::Warning;
 use relais_protocol::jobs::kind::JobKind;
@@ -60,7 +60,8 @@ pub(crate) fn check_definition(job: &mut ValidSpec) -> Vec<FieldError> {
     let found = warnings(Some(kind), &payload, Origin::Definition, &str::to_owned);
 
     // Crontabs often have `PATH=$HOME/bin:…`, which only finds fewer programs.
-    let is_error = |found: &Warning| (kind == JobKind::Copy || kind.runs_program()) && found.pointer != "/payload/env/PATH";
+    let is_error =
+        |found: &Warning| (kind == JobKind::Copy || kind.runs_program()) && found.pointer != "/payload/env/PATH";
     let (errors, doubts): (Vec<_>, Vec<_>) = found.into_iter().partition(is_error);
     job.warnings.extend(doubts);
     errors.into_iter().map(|Warning { pointer, detail }| FieldError { pointer, detail }).collect()

@@ -1,6 +1,6 @@
 //! Rejects cursors that can't work, and incremental copies that would lose or duplicate rows.
 
-use crate::definition::copy_step::{CommitPoint, CopyStep, End, StepCursor, Write};
+use crate::definition::copy_step::{CommitPoint, End, StepCursor, Write};
 use crate::definition::staging::{Load, cleaner_of};
 use crate::definition::{Step, Workflow};
 use crate::expression::template::paths_in;
@@ -117,7 +117,8 @@ pub(super) fn check_hazards(workflow: &Workflow, errors: &mut FieldErrors) {
 }
 
 pub(super) fn warnings(workflow: &Workflow) -> Vec<Warning> {
-    let warning = |copy: Incremental<'_>| Some(Warning::new(&copy.load.step.pointer("/payload"), copy.needless_commit()?));
+    let warning =
+        |copy: Incremental<'_>| Some(Warning::new(&copy.load.step.pointer("/payload"), copy.needless_commit()?));
     incremental_copies(workflow).filter_map(warning).collect()
 }
 
@@ -160,7 +161,10 @@ impl Incremental<'_> {
         let Load { copy, .. } = self.load;
         let may_be_staged = self.load.has_consumers() || self.load.preparers().next().is_some();
         let is_doubled = self.cursor.has_lookback && copy.is_load() && copy.write == Write::Append && !may_be_staged;
-        is_doubled.then(|| "`lookback` re-reads rows, which would be loaded twice; add `upsert` with the table's key columns".to_owned())
+        is_doubled.then(|| {
+            "`lookback` re-reads rows, which would be loaded twice; add `upsert` with the table's key columns"
+                .to_owned()
+        })
     }
 
     fn needless_commit(&self) -> Option<&'static str> {
@@ -279,12 +283,16 @@ impl Incremental<'_> {
         // A date bounds the rows of a run, and doesn't choose a set of its own.
         let is_date = |path: &[String]| {
             let param = workflow.params.iter().find(|param| path[0] == "params" && path.get(1) == Some(&param.name));
-            param.is_some_and(|param| param.is_date())
+            param.is_some_and(|param| param.kind == "date")
         };
         // One field of an item stands for the whole item.
         let is_told_apart =
             |path: &Vec<String>| told_apart.iter().any(|own| own == path || own[0] == "item" && path[0] == "item");
-        let value = workflow.values_behind(step, &chosen_by).into_iter().find(|path| !is_told_apart(path) && !is_date(path))?.join(".");
+        let value = workflow
+            .values_behind(step, &chosen_by)
+            .into_iter()
+            .find(|path| !is_told_apart(path) && !is_date(path))?
+            .join(".");
 
         let advice = match copy.cursor_name() {
             Some(_) => format!("include `${{{{ {value} }}}}` in the cursor's name"),

@@ -13,7 +13,8 @@ use std::collections::BTreeMap;
 
 /// The words by which a script or a command shows that it moves or copies a file.
 const MOVES: [&str; 5] = ["mv", "cp", "move", "moveto", "rename"];
-const LEAVE_OUT_OLD_FILES: &str = "set `modified.since` to the current time to skip the existing files, or to an earlier time to include them";
+const LEAVE_OUT_OLD_FILES: &str =
+    "set `modified.since` to the current time to skip the existing files, or to an earlier time to include them";
 
 /// Returns the root of the connection with a name, as a text that ends with `/`. The root of a local folder is its path.
 type Roots<'a> = &'a dyn Fn(&str) -> String;

@@ -14,7 +14,7 @@ use relais_protocol::time::UnixMs;
 use relais_spec::description::documents;
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::json::Json;
-use relais_spec::{Cause, SpecError, Warning};
+use relais_spec::{Cause, SpecError};
 
 /// Returns the schedule of a workflow, whose name and job are still to be set.
 pub(super) fn check_schedule(workflow: &Workflow, alert: &Json, errors: &mut FieldErrors) -> Option<Schedule> {

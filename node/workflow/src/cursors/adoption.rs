@@ -88,16 +88,19 @@ fn candidates(ledger: &Ledger, user: &User<'_>, exact: &Cursor, of_ends: &Paths)
 
     // The copy was edited, so only its values and its data tell which cursor it had.
     let has_same_data = |cursor: &Cursor| {
-        let has_other_table = cursor.table.as_ref().zip(user.table()).is_some_and(|(old, new)| old.last() != new.last());
+        let has_other_table =
+            cursor.table.as_ref().zip(user.table()).is_some_and(|(old, new)| old.last() != new.last());
         !has_other_table && cursor.column.as_deref() == user.spec.since_column()
     };
     let verdicts = |cursor: &Cursor| -> Vec<Option<bool>> {
         let is_renamed_too = is_default_name(&cursor.name) && cursor.target == exact.target;
-        let own = cursor.uses.iter().filter(|one| one.step == user.own_use.step || is_renamed_too && is_same_step(user, one));
+        let own =
+            cursor.uses.iter().filter(|one| one.step == user.own_use.step || is_renamed_too && is_same_step(user, one));
         own.map(|one| has_same_values(user, one, of_ends)).collect()
     };
     all.retain(|cursor| has_same_data(cursor) && verdicts(cursor).iter().any(|same| *same != Some(false)));
-    let (mut defaults, mut labelled): (Vec<_>, Vec<_>) = all.into_iter().partition(|cursor| is_default_name(&cursor.name));
+    let (mut defaults, mut labelled): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|cursor| is_default_name(&cursor.name));
 
     defaults.retain(|cursor| !are_siblings(&cursor.name, default_name));
     if !defaults.is_empty() {
@@ -106,7 +109,8 @@ fn candidates(ledger: &Ledger, user: &User<'_>, exact: &Cursor, of_ends: &Paths)
 
     // A label doesn't show whether it belongs to another value of the same definition, so a default name needs proof.
     if user.spec.cursor_name().is_none() {
-        let varies = user.load().is_some_and(|load| load.copy.has_table_per_run()) || of_ends.iter().any(|path| path[0] == "index");
+        let varies = user.load().is_some_and(|load| load.copy.has_table_per_run())
+            || of_ends.iter().any(|path| path[0] == "index");
         labelled.retain(|cursor| !varies && verdicts(cursor).contains(&Some(true)));
     }
     let mut found = Vec::new();

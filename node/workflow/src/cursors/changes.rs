@@ -36,7 +36,9 @@ pub fn review_change(
     let (mut warnings, mut errors) = (Vec::new(), Vec::new());
     let cursors = LazyCell::new(|| stored_cursors(source));
     let has_cursor = |workflow: &Workflow, step: &str| {
-        cursors.iter().any(|cursor| cursor.definition.as_ref() == Some(&workflow.name) && cursor.step.as_deref() == Some(step))
+        cursors
+            .iter()
+            .any(|cursor| cursor.definition.as_ref() == Some(&workflow.name) && cursor.step.as_deref() == Some(step))
     };
     let mut others = None;
     for load in copies(new) {
@@ -72,7 +74,10 @@ fn copies(workflow: &Workflow) -> impl Iterator<Item = Load<'_>> {
 
 fn stored_cursors(source: &impl Source) -> Vec<Cursor> {
     let ledger = source.ledger();
-    Cursor::slots(&ledger).filter_map(|slot| Cursor::find(&ledger, slot).ok()?).filter(|cursor| !cursor.is_replaced()).collect()
+    Cursor::slots(&ledger)
+        .filter_map(|slot| Cursor::find(&ledger, slot).ok()?)
+        .filter(|cursor| !cursor.is_replaced())
+        .collect()
 }
 
 fn has_same_ends(one: Load<'_>, other: Load<'_>) -> bool {
@@ -87,7 +92,8 @@ fn shares_cursor(one: Load<'_>, other: Load<'_>) -> bool {
 /// Returns the step of the old version that this one replaces.
 fn predecessor<'a>(load: Load<'_>, old: &'a Workflow, new: &Workflow) -> Option<Load<'a>> {
     let left_behind = || copies(old).filter(|before| !copies(new).any(|now| shares_cursor(*before, now)));
-    let is_renamed = |before: &Load<'_>| new.position(&before.step.name).is_err() && before.copy.target == load.copy.target;
+    let is_renamed =
+        |before: &Load<'_>| new.position(&before.step.name).is_err() && before.copy.target == load.copy.target;
     left_behind().find(|before| before.step.name == load.step.name).or_else(|| left_behind().find(is_renamed))
 }
 

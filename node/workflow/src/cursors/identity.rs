@@ -1,12 +1,12 @@
 //! Identifies the cursor of a step that doesn't name one: by its default name, and by its source and destination.
 
-use relais_protocol::access::document::check_name;
 use super::store::PART_SEPARATOR;
 use crate::definition::copy_step::CopyStep;
 use crate::definition::{Step, Workflow, params};
 use crate::expression::template::paths_in;
 use crate::run::state::item_of;
 use relais_formats::{CopyFields, Input};
+use relais_protocol::access::document::check_name;
 use relais_protocol::jobs::job::Job;
 use relais_spec::job::hash;
 use relais_spec::json::Json;
@@ -20,12 +20,15 @@ pub(super) fn default_name(workflow: &Workflow, step: &Step, run: &Job, job: &Jo
     let copy = step.copy()?;
     // Two branches that copy the same data continue each other's work.
     let is_twin = |other: &&Step| {
-        other.own.for_each.json() == step.own.for_each.json() && other.copy().is_some_and(|other| takes_same_data(other, copy))
+        other.own.for_each.json() == step.own.for_each.json()
+            && other.copy().is_some_and(|other| takes_same_data(other, copy))
     };
     let first = workflow.steps.iter().find(is_twin).unwrap_or(step);
 
     let mut parts = vec![workflow.name.clone(), first.name.clone()];
-    parts.extend(copy.values_in_default_name().iter().filter_map(|path| Some(as_part(&value_at(path, workflow, run, job)?))));
+    parts.extend(
+        copy.values_in_default_name().iter().filter_map(|path| Some(as_part(&value_at(path, workflow, run, job)?))),
+    );
     parts.extend(copy.has_table_per_run().then(|| short_hash(key)));
     Some(parts.join(PART_SEPARATOR))
 }

@@ -115,7 +115,8 @@ pub(crate) fn settle(
     each_job_of(source, run, load.step, |job| {
         let tally = consumption.of(item_of(&job).map(|(_, item)| item));
         // The steps that such a run left out were optional, and the others must not get the data again.
-        let is_enough = has_run_succeeded && tally.used_by.is_some() && load.copy.commit() == Some(&CommitPoint::Consumers);
+        let is_enough =
+            has_run_succeeded && tally.used_by.is_some() && load.copy.commit() == Some(&CommitPoint::Consumers);
         if job.state != JobState::Succeeded || tally.missing.is_some() && !is_enough {
             return Ok(());
         }

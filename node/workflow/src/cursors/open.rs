@@ -43,7 +43,9 @@ impl Opened {
         let target = trial.describe(Cursor::default()).target;
         if target == self.cursor.target {
             // The first real run gets the same key for the same table, so it finds the position of the trial's load there.
-            return Ok(Cursor::find(ledger, self.cursor.slot())?.is_none() && (self.cursor.is_named() || !self.has_moved()));
+            return Ok(
+                Cursor::find(ledger, self.cursor.slot())?.is_none() && (self.cursor.is_named() || !self.has_moved())
+            );
         }
 
         // The other table can lie in the same database, beside the position of the real runs.
@@ -87,7 +89,8 @@ pub fn open(
     let ledger = source.ledger();
     let mut changes = Vec::new();
 
-    let default_name = user.default_name.as_ref().filter(|_| user.first_key.is_some() && user.has_stored_definition(&ledger));
+    let default_name =
+        user.default_name.as_ref().filter(|_| user.first_key.is_some() && user.has_stored_definition(&ledger));
     let mut opened = match (spec.cursor_name(), default_name) {
         (Some(name), _) => match user.look_up(&ledger, name)? {
             Lookup::Found(cursor) => Opened::read(&ledger, *cursor)?,

@@ -121,7 +121,8 @@ fn check_repeat(
     let used_by = fate_of(source, versions, pending.position.job.as_deref().unwrap_or_default(), load)?.tally.used_by;
     // A retry that repeats its own load was confirmed.
     let is_retry = user.run.as_ref().is_some_and(|(run, _)| run.id.to_string() == pending.run);
-    if let Some(used_by) = used_by.as_ref().filter(|_| load.copy.has_default_commit() && !is_retry && !user.is_trial()) {
+    if let Some(used_by) = used_by.as_ref().filter(|_| load.copy.has_default_commit() && !is_retry && !user.is_trial())
+    {
         let (name, end) = (&cursor.name, pending.position.value().unwrap_or_else(|| "VALUE".to_owned()));
         return Err(format!(
             "{used_by} already processed some of the new data, but that run didn't finish. Finish it with `relais retry {}`, \
@@ -141,6 +142,23 @@ fn check_repeat(
         warning
     }));
     Ok(())
+}
+
+/// Returns whether no other run gets the artifacts of a copy, so that a repetition of the copy must deliver them again. With an
+/// explicit `commit`, the author has chosen that each file is processed once.
+#[must_use]
+pub fn stays_with_its_run(source: &impl Source, job: &Job) -> bool {
+    let Ok(Payload::Copy(spec)) = Payload::parse(&job.spec.payload) else { return false };
+    if spec.commit() == Commit::Step {
+        return true;
+    }
+
+    let versions = Versions::default();
+    let Ok(user) = User::of(source, &versions, job, &spec) else { return false };
+    let load = user.load().filter(|load| load.awaits_use_of_artifacts());
+    load.is_some_and(|load| {
+        fate_of(source, &versions, &job.id.to_string(), load).is_ok_and(|fate| fate.tally.used_by.is_some())
+    })
 }
 
 /// Returns the record that closes the batch to which a job added its rows, unless a later job has added more.

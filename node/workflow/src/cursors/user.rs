@@ -126,13 +126,15 @@ impl<'a> User<'a> {
         if !self.has_stored_definition(ledger) {
             return Ok(None);
         }
-        let stored = Cursor::find(ledger, name)?.map_or_else(|| Cursor::find(ledger, &label_of(key)), |own| Ok(Some(own)))?;
+        let stored =
+            Cursor::find(ledger, name)?.map_or_else(|| Cursor::find(ledger, &label_of(key)), |own| Ok(Some(own)))?;
         let Some(mut cursor) = stored else { return Ok(None) };
 
         // An old run can be retried with a version from before the cursor or the step got another name.
         let mut successor = cursor.successors.get(&self.own_use.step).cloned();
         while let Some(name) = successor {
-            let next = if is_default_name(&name) { Cursor::find(ledger, &name)? } else { self.named_cursor(ledger, &name)? };
+            let next =
+                if is_default_name(&name) { Cursor::find(ledger, &name)? } else { self.named_cursor(ledger, &name)? };
             let Some(next) = next else { break };
             successor = next.successors.values().next().filter(|_| next.is_replaced()).cloned();
             cursor = next;

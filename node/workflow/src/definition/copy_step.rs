@@ -2,7 +2,9 @@
 
 use super::params::Param;
 use crate::expression::template::{OPEN, paths_in};
-use relais_formats::{Answer, Commit, CommitAfter, CopyFields, EndFields, Input, Layout, Mode, Moment, Record, Templated};
+use relais_formats::{
+    Answer, Commit, CommitAfter, CopyFields, EndFields, Input, Layout, Mode, Moment, Record, Templated,
+};
 use relais_spec::json::Json;
 
 /// A `copy` step, and what follows from its fields.

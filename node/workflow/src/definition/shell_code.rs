@@ -9,7 +9,7 @@ enum Within {
 }
 
 /// Returns a script without its comments, quoted texts, arithmetic and here-documents. Commands within double quotes stay.
-pub(super) fn code_of(script: &str) -> String {
+pub(crate) fn code_of(script: &str) -> String {
     let mut code = String::new();
     let mut open = Vec::new();
     let mut document_ends = Vec::new();

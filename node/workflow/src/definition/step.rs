@@ -1,6 +1,5 @@
 //! The steps of a definition, parsed into types. A step's job stays text until the step starts, because it has expressions.
 
-use super::staging;
 use super::action::Action;
 use super::copy_step::{CopyStep, Values};
 use super::graph::{self, Need, Sorted};
@@ -9,6 +8,7 @@ use super::kinds::{StepKind, http};
 use super::links::{Wait, duration_ms};
 use super::script::Script;
 use super::sql_step::SqlStep;
+use super::staging;
 use super::step_fields::StepFields;
 use crate::definition::vars;
 use crate::expression::template::Template;

@@ -198,7 +198,7 @@ impl Text {
             text += before;
             let value = text_of(&value).map_err(named)?;
             text += &match self.place {
-                Place::Url if !has_host(&text) => value,
+                Place::Url if !has_host(&text) => value.into_owned(),
                 // Entities mean nothing in a CDATA section. Only its end needs care, and is split across two sections.
                 Place::Xml if text.rfind("<![CDATA[") > text.rfind("]]>") => value.replace("]]>", "]]]]><![CDATA[>"),
                 place => escape(place, &value).map_err(named)?,

@@ -35,7 +35,7 @@ record! {
         from: SourceFields = nested::<SourceFields>().required(),
         /// The destination.
         to: TargetFields = nested::<TargetFields>().required(),
-        /// The cursor that tracks an incremental copy's progress. A named cursor keeps its position when you edit the copy.
+        /// The name of an incremental copy's cursor, and when it advances.
         cursor: CursorFields = nested::<CursorFields>(),
         /// `sync` also deletes extra files from the destination, `move` deletes the source files, and `check` only compares.
         mode: Templated<Mode> =

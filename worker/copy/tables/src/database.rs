@@ -14,11 +14,11 @@ mod sqlite;
 #[cfg(any(feature = "postgres", feature = "mssql"))]
 mod tls;
 
-use jiff::tz::TimeZone;
 use crate::answer::Answer;
 use crate::error::Result;
 use crate::row::{Column, Row, Type};
 use crate::tally::Tally;
+use jiff::tz::TimeZone;
 use relais_formats::statement::{Dialect, Statement};
 use relais_formats::{Database, Export, Relation};
 use std::collections::BTreeSet;

@@ -11,12 +11,12 @@ mod receipt;
 mod replace;
 mod stamp;
 
-use jiff::tz::TimeZone;
 use crate::database::{Login, Savepoint, Session, Target};
 use crate::error::{Error, Result};
 use crate::format;
 use crate::row::{Column, Row};
 use crate::tally::Tally;
+use jiff::tz::TimeZone;
 use loaded_files::LoadedFiles;
 pub use loaded_files::known_files;
 use mapping::Mapping;

@@ -2,10 +2,10 @@
 //!
 //! jiff's parser takes twice as long per value, and would silently load `20260304` as a date and `23:59:60` as `23:59:59`.
 
-use jiff::tz::{AmbiguousOffset, TimeZone};
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime};
 use jiff::fmt::strtime::BrokenDownTime;
+use jiff::tz::{AmbiguousOffset, TimeZone};
 use std::fmt;
 
 pub(crate) const DAY: i64 = 86_400;

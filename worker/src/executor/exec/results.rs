@@ -105,7 +105,7 @@ pub(super) async fn clean_up(
                 (Outcome::Failed, Some((ErrorKind::Worker, format!("can't use the result file: {error}"))));
         }
         // The work is done, so a retry would repeat it and then lose the result again.
-        Err(error @ ResultFileError::TooLarge) if status.outcome == Outcome::Succeeded => {
+        Err(error @ ResultFileError::TooLong) if status.outcome == Outcome::Succeeded => {
             let why = format!("the command succeeded and won't be retried, but its result file can't be used: {error}");
             (status.outcome, status.error) = (Outcome::Failed, Some((ErrorKind::WorkerFinal, why)));
         }

@@ -1,20 +1,20 @@
 //! `/v1/connections`: sets and lists the stores that copy jobs read and write.
 
-use crate::commit::check_feature;
-use relais_formats::SERVER_ZONE;
-use relais_protocol::access::document::Document;
-use relais_protocol::feature::Feature;
-use relais_spec::json::Json;
-use serde_json::Value;
 use super::{Change, RawSettings, SettingsView, check_nodes};
+use crate::commit::check_feature;
 use crate::http::problem::Problem;
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, read, schema};
 use relais_formats::Connection;
+use relais_formats::SERVER_ZONE;
+use relais_protocol::access::document::Document;
 use relais_protocol::access::document::DocumentKind;
+use relais_protocol::feature::Feature;
 use relais_protocol::jobs::spec::Labels;
+use relais_spec::json::Json;
 use serde::Serialize;
+use serde_json::Value;
 use utoipa::ToSchema;
 
 #[derive(Serialize, ToSchema)]

@@ -61,7 +61,8 @@ fn check_increments(original: &JobSpec, clone: &str) -> Result<(), Problem> {
     let payload = members::of(clone).and_then(|fields| members::find(&fields, "payload")).unwrap_or_default();
     let identities = [original.payload.as_str(), payload].map(increments_identity);
     let ([Some(before), Some(now)], JobKind::Copy) = (identities, original.kind()) else { return Ok(()) };
-    let [old_name, name] = [original.payload.as_str(), payload].map(|text| CopyFields::of_text(text).cursor.name.given_json());
+    let [old_name, name] =
+        [original.payload.as_str(), payload].map(|text| CopyFields::of_text(text).cursor.name.given_json());
 
     let detail = match name {
         None if before == now && original.run().is_some() => {

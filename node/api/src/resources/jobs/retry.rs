@@ -1,7 +1,5 @@
 //! Retries: parents before their children, and with the jobs that were cancelled because a parent had not succeeded.
 
-use relais_protocol::jobs::role::JobRole;
-use relais_protocol::schedules::schedule::ScheduleName;
 use super::{each_match, resolve};
 use crate::commit::{changes_despite_refusal, commit_all, only_outcome, wait_until_applied};
 use crate::http::problem::Problem;
@@ -15,9 +13,11 @@ use relais_protocol::fields::{Fields, field};
 use relais_protocol::ids::{Index, JobId};
 use relais_protocol::jobs::group::GroupId;
 use relais_protocol::jobs::job::{ErrorKind, Job, JobPosition};
+use relais_protocol::jobs::role::JobRole;
 use relais_protocol::jobs::spec::{JobSpec, Origin};
 use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::{Outcome, Record};
+use relais_protocol::schedules::schedule::ScheduleName;
 use relais_protocol::time::UnixMs;
 use relais_spec::Warning;
 use relais_spec::json;

@@ -5,12 +5,11 @@
 //!   PUT ─────────────────────────────────────────┴─► its hidden values ─► the checks of a submit ─► the journal
 //! ```
 
-use crate::http::problem::ProblemKind;
-use relais_workflow::cursors::Cursor;
 use super::view::SettingsView;
 use super::{parse_name, result};
 use crate::commit::{check_feature, only_outcome, wait_until_applied};
 use crate::http::body::as_text;
+use crate::http::problem::ProblemKind;
 use crate::http::problem::{FieldError, Problem};
 use crate::http::request::{Caller, Request};
 use crate::http::response::HandlerResult;
@@ -36,6 +35,7 @@ use relais_spec::description::{self, Change};
 use relais_spec::json::Json;
 use relais_spec::schedule::{self as spec, READ_ONLY, ValidSchedule};
 use relais_spec::{Warning, default_queue, json};
+use relais_workflow::cursors::Cursor;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 
@@ -158,12 +158,15 @@ pub(crate) fn check_cursor_name(api: &Api, before: &JobSpec, after: &JobSpec) ->
         return Ok(());
     }
     let [before, after] = [before, after].map(|job| CopyFields::of_text(&job.payload));
-    let Some(name) = before.cursor.name.as_str().filter(|name| Some(name) != after.cursor.name.as_str().as_ref()) else {
+    let Some(name) = before.cursor.name.as_str().filter(|name| Some(name) != after.cursor.name.as_str().as_ref())
+    else {
         return Ok(());
     };
 
-    let cursors = Cursor::all_named(&api.backend.ledger(), &name).map_err(|why| Problem::new(ProblemKind::Internal, why))?;
-    let place = |copy: &CopyFields| [&*copy.to.end.connection, &*copy.to.end.path, &*copy.to.end.table].map(Input::as_written);
+    let cursors =
+        Cursor::all_named(&api.backend.ledger(), &name).map_err(|why| Problem::new(ProblemKind::Internal, why))?;
+    let place =
+        |copy: &CopyFields| [&*copy.to.end.connection, &*copy.to.end.path, &*copy.to.end.table].map(Input::as_written);
     if cursors.is_empty() || place(&before) != place(&after) {
         return Ok(());
     }

@@ -90,7 +90,9 @@ pub(crate) async fn review(
         Err(relais_client::Error::Refused(problem)) if problem.status == 404 => return Ok(Review::NoPreview),
         response => response?,
     };
-    if let Some(change) = newer_definition(&response.json()?).filter(|_| !consent.accepts_original && body["latest"] != true) {
+    if let Some(change) =
+        newer_definition(&response.json()?).filter(|_| !consent.accepts_original && body["latest"] != true)
+    {
         let choices = "add --latest --keep-succeeded to use the newer version, or --original to use the old one";
         if consent.is_dry_run {
             tell!("relais: {change}; {choices}");

@@ -1,12 +1,12 @@
 //! A step with `copy`. Unlike a plain copy, it can read and write the files that the steps of its run pass on.
 
-use relais_protocol::feature::Feature;
 use super::Kind;
 use crate::definition::copy_step::{CommitPoint, CopyStep};
 use crate::definition::job::{Expressions, Work};
 use crate::expression::template::Place;
 use relais_formats::kind::payload_field;
 use relais_formats::{Commit, CopyFields, Input, Moment, PayloadFields};
+use relais_protocol::feature::Feature;
 use relais_protocol::jobs::kind::JobKind;
 use relais_spec::description::Field;
 use relais_spec::json::Json;

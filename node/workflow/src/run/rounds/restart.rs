@@ -1,16 +1,16 @@
 //! Decides whether a retry loads its data again, because another run may have emptied or replaced its tables. See [`locks`].
 
-use crate::run::consumption::Consumption;
-use relais_formats::{Answer, Commit, CopyFields, Record};
 use super::{Plan, Reason, Wish};
 use crate::definition::copy_step::Write;
 use crate::definition::links::Wait;
 use crate::definition::staging::Load;
 use crate::definition::{Need, Step, Workflow};
 use crate::run::clock;
+use crate::run::consumption::Consumption;
 use crate::run::locks::{self, Locks};
 use crate::run::state::{Progress, Source, StepState, last_jobs_of};
 use crate::run::versions::Versions;
+use relais_formats::{Answer, Commit, CopyFields, Record};
 use relais_protocol::ids::JobId;
 use relais_protocol::jobs::job::{ErrorKind, Job};
 use relais_protocol::jobs::state::{JobState, StateName};
@@ -71,7 +71,8 @@ impl<'a, S: Source> Restart<'a, S> {
     /// Returns whether no other run can receive the artifacts of a copy: its cursor has passed them already, or it stops other
     /// runs because a step has used some of them.
     fn is_only_receiver(&self, load: Load<'_>) -> bool {
-        let has_waited = |job: Job| CopyFields::of_text(&job.spec.payload).cursor.commit.is(&Commit::Run) == Answer::Yes;
+        let has_waited =
+            |job: Job| CopyFields::of_text(&job.spec.payload).cursor.commit.is(&Commit::Run) == Answer::Yes;
         let consumption = Consumption::read(self.source, &Versions::default(), self.run, load, None);
         !last_jobs_of(self.source, self.run, load.step).any(has_waited)
             || consumption.is_ok_and(|consumption| consumption.of(None).used_by.is_some())

@@ -232,7 +232,8 @@ impl Reader for XlsxReader {
     }
 
     fn doubts(&self) -> Vec<&'static str> {
-        let changes_values = |warning: &&str| [TOTALS_LOADED, ONLY_ZEROS, MERGED_CELLS, PADDING_UNKNOWN].contains(warning);
+        let changes_values =
+            |warning: &&str| [TOTALS_LOADED, ONLY_ZEROS, MERGED_CELLS, PADDING_UNKNOWN].contains(warning);
         self.warnings().into_iter().filter(changes_values).collect()
     }
 

@@ -1,10 +1,10 @@
 //! Brings values into a form that each database reads alike. It refuses what a database would round or guess silently.
 
-use jiff::tz::TimeZone;
 use crate::error::{Error, Result};
 use crate::number::Number;
 use crate::row::{Clock, Column, Guard, Row, Type, bytes};
 use crate::time::{DAY, Moment, to_iso};
+use jiff::tz::TimeZone;
 use relais_formats::TableCopy;
 use serde_json::value::RawValue;
 use std::fmt::LowerExp;
@@ -25,7 +25,13 @@ const JULIAN_DAYS: Range<f64> = 1_721_425.5..5_373_484.5;
 /// March 1973, the first Unix time with more digits than `20261231`.
 const UNIX_SECONDS_MIN: f64 = 1e8;
 
-pub(super) fn row(read: &Row, columns: &[Column], spec: &TableCopy, zone: Option<&TimeZone>, out: &mut Row) -> Result<()> {
+pub(super) fn row(
+    read: &Row,
+    columns: &[Column],
+    spec: &TableCopy,
+    zone: Option<&TimeZone>,
+    out: &mut Row,
+) -> Result<()> {
     read.check()?;
     out.clear();
     // The user has not chosen the types of such a table, so a postal code may have got a column of numbers.
