@@ -14,6 +14,7 @@ mod kept_secrets;
 mod memory;
 mod messages;
 mod runs;
+mod safe_defaults;
 mod scripts;
 mod sql;
 mod starts;

@@ -39,7 +39,8 @@ fn all_commands_agree_on_an_environment_and_a_forgotten_one_changes_nothing() {
     relais(&cluster, 0, &["export", &exported, "--project", "p"]);
     relais(&cluster, 0, &["diff", &exported]);
 
-    relais(&cluster, 0, &["apply", &project, "--env", "default"]);
+    assert!(relais(&cluster, 1, &["apply", &project, "--env", "default"]).contains("--yes"));
+    relais(&cluster, 0, &["apply", &project, "--env", "default", "--yes"]);
     write(&cluster, "p/relais.yaml", PROJECT.replace("-1d", "-2d"));
     relais(&cluster, 0, &["apply", &project]);
 }

@@ -2,6 +2,7 @@
 
 mod boundary;
 mod complete_files;
+mod defaults;
 mod destinations;
 mod hidden_sql;
 mod lake;
@@ -108,6 +109,15 @@ impl Pipeline {
         let warnings = String::from_utf8(output.stderr).unwrap();
         assert!(output.status.success(), "{warnings}");
         warnings
+    }
+
+    /// Returns the errors with which `apply` rejects the definition.
+    #[track_caller]
+    fn rejected(&self) -> String {
+        self.nodes[0].home.write("project/orders.yaml", &self.definition.to_string(), THEN);
+        let output = self.nodes[0].command("apply project").output().unwrap();
+        assert_eq!(output.status.code(), Some(2));
+        String::from_utf8(output.stderr).unwrap()
     }
 
     /// Stores a version of an order, as a row and as a file. Its time is so many minutes after the start of 2020.

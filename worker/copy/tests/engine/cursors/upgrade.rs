@@ -54,8 +54,7 @@ fn a_step_goes_on_after_the_upgrade_and_after_it_gets_a_name() {
                 pipeline.night();
             } else {
                 pipeline.copy()["from"]["connection"] = other_connection(way);
-                let said = pipeline.apply();
-                assert!(said.contains("this edit resets the cursor") && said.contains("position, add `"), "{said}");
+                pipeline.apply();
             }
 
             finish_upgrade(&pipeline);
@@ -149,5 +148,49 @@ fn a_cursor_of_0_8_0_continues_without_losing_or_repeating_a_row() {
         pipeline.night();
         pipeline.night();
         assert_eq!(pipeline.ids("stage"), "1 2 3 4");
+    }
+}
+
+#[test]
+#[ignore = "needs sqlite3 and the released programs"]
+fn a_label_of_0_9_0_gets_its_default_name_and_its_stored_workflow_gets_the_new_defaults() {
+    for way in [Way::Table, Way::Files, Way::Artifacts] {
+        let mut pipeline = on_release("0.9.0", way);
+        pipeline.copy()["cursor"] = Value::Null;
+        if way == Way::Table {
+            pipeline.copy()["from"]["since"] = json!({"column": "changed"});
+        }
+        pipeline.apply();
+        pipeline.add(1);
+        pipeline.night();
+
+        upgrade(&mut pipeline);
+        pipeline.add(2);
+        pipeline.night();
+        assert_eq!(pipeline.nodes[0].run("cursors -o quiet"), "orders~pull~north");
+        assert_eq!(pipeline.ids("stage"), "2", "{way:?}");
+
+        finish_upgrade(&pipeline);
+        pipeline.add(3);
+        let first_consumer = if way == Way::Artifacts { "load" } else { "merge" };
+        pipeline.failing(first_consumer, |pipeline| pipeline.ended(&pipeline.start("north")));
+        pipeline.add(4);
+        pipeline.night();
+        assert_eq!([pipeline.ids("stage"), pipeline.ids("orders")], ["3 4", "1 2 3 4"], "{way:?}");
+    }
+}
+
+#[test]
+#[ignore = "needs the released programs and sqlite3"]
+fn a_connection_of_0_9_0_stays_in_utc_until_it_gets_a_zone() {
+    let mut pipeline = on_release("0.9.0", Way::Table);
+    let set = "connections set db postgres host=db.test database=shop user=etl";
+    pipeline.nodes[0].run(set);
+    pipeline.nodes[0].upgrade();
+    finish_upgrade(&pipeline);
+
+    for (more, has_zone) in [("", false), (" time_zone=server", true), ("", true)] {
+        pipeline.nodes[0].run(&format!("{set}{more}"));
+        assert_eq!(pipeline.said("connections show db").contains("time_zone"), has_zone);
     }
 }

@@ -28,14 +28,17 @@ fn shops() -> [Database; 2] {
 
 #[test]
 #[ignore = "needs PostgreSQL and MariaDB"]
-fn a_day_is_that_of_the_chosen_zone_and_no_choice_is_a_warning() {
+fn a_day_is_that_of_the_chosen_zone() {
     let query = "SELECT sold FROM sales WHERE CAST(sold AS date) = '2025-11-01'";
     for mut shop in shops() {
         let out = Folder::new();
         let unchosen = run(&shop, json!({"query": query})).ok();
         assert_eq!(unchosen.result["rows"], json!([]));
-        assert!(unchosen.output.contains("runs in UTC"), "{}", unchosen.output);
-        assert!(shop.query(query, &out.end().at("utc.csv")).run().ok().warning().contains("`time_zone`"));
+
+        // The test servers are five and a half hours ahead of UTC.
+        shop.end = shop.end.with("time_zone", "server");
+        let of_server = run(&shop, json!({"query": "SELECT sold FROM sales WHERE id = 1"})).ok();
+        assert_eq!(of_server.result["rows"], json!([{"sold": "2025-11-02T07:30:00+05:30"}]));
 
         shop.end = shop.end.with("time_zone", CHICAGO);
         for transaction in [true, false] {
@@ -75,6 +78,25 @@ fn a_zone_changes_no_instant_and_no_mark_even_in_the_repeated_hour() {
         assert_eq!(shop.sql(query), before);
         shop.load(&out.end().at("local.csv"), "sales").set("to.upsert", "id").run().ok();
         assert_eq!(shop.sql(query), before);
+    }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL and MariaDB"]
+fn a_loaded_time_without_an_offset_is_in_the_zone_of_the_session() {
+    let files = Folder::new();
+    files.write("t.csv", "id,sold\n1,2025-11-01 21:00\n2,2025-11-02 01:30\n3,2025-11-02 01:30Z\n", THEN);
+    for mut shop in shops() {
+        for (zone, in_utc) in [
+            (CHICAGO, ["02 02:00", "02 07:30", "02 01:30"]),
+            ("server", ["01 15:30", "01 20:00", "02 01:30"]),
+            ("UTC", ["01 21:00", "02 01:30", "02 01:30"]),
+        ] {
+            shop.end = shop.end.with("time_zone", zone);
+            shop.load(&files.end().at("t.csv"), "sales").set("to.upsert", "id").run().ok();
+            let stored = shop.sql("SELECT sold FROM sales ORDER BY id");
+            assert_eq!(stored.lines().map(|time| &time[8..16]).collect::<Vec<_>>(), in_utc, "{zone}");
+        }
     }
 }
 

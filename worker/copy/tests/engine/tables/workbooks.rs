@@ -75,7 +75,9 @@ fn no_cell_is_lost_in_silence() {
     let rows = "['a', 'b'], [1], [2, '#DIV/0!'], [3, '=1+1'], [4, 4, 'stray']";
     let folder = workbook(rows, "sheet.merge_cells('A2:B2')");
     let load = database.load(&folder.end().at("a.xlsx"), "t").set("to.create", true);
-    let ended = load.set("to.bad_rows", "bad/").run().ok();
+    let mut load = load.set("to.bad_rows", "bad/");
+    load.run().fails(2, "merged cells");
+    let ended = load.set("to.allow_inexact", true).run().ok();
     assert!(ended.warning().contains("merged cells"));
 
     let bad = bad_rows(&folder, &ended);
@@ -110,7 +112,12 @@ fn totals_and_formulas_that_were_never_calculated_are_named() {
     ] {
         let folder = workbook(&format!("['n'], [10], [20], ['={formula}']"), WITH_ZEROS);
         let database = sqlite();
-        let ended = database.load(&folder.end().at("b.xlsx"), "t").set("to.create", true).run().ok();
+        let mut load = database.load(&folder.end().at("b.xlsx"), "t").set("to.create", true);
+        if rows == 3 {
+            load.run().fails(2, words);
+            load = load.set("to.allow_inexact", true);
+        }
+        let ended = load.run().ok();
         assert_eq!(ended.result["rows"], rows);
         assert!(ended.warning().contains(words), "{}", ended.result);
     }
@@ -126,7 +133,8 @@ fn the_declared_totals_row_of_a_table_is_left_out_whatever_it_contains() {
 sheet.add_table(openpyxl.worksheet.table.Table(displayName='Stock', ref='{range}', totalsRowCount=1))"
         );
         let (database, folder) = (sqlite(), workbook(rows, &script));
-        let ended = database.load(&folder.end().at("a.xlsx"), "t").set("to.create", true).run().ok();
+        let load = database.load(&folder.end().at("a.xlsx"), "t").set("to.create", true);
+        let ended = load.set("to.allow_inexact", range == "A1:A4").run().ok();
         assert!(ended.warning().contains(words), "{}", ended.result);
         assert_eq!(database.sql("SELECT n FROM t"), loaded);
     }
