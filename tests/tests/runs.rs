@@ -71,6 +71,8 @@ fn the_jobs_of_a_version_from_0_6_0_still_pass_as_submits() {
     for step in &Workflow::load(text.as_bytes()).expect("a stored version").steps {
         assert_eq!(sample_job(step).err(), None, "{}", step.name);
     }
+    // A new definition can't have Bash syntax without `shell`.
+    let text = text.replace("[[ -n $(cat) ]]", "grep .");
     let applied_again = check(text.as_bytes(), None).expect("a valid workflow");
     assert_eq!(applied_again.text, text, "an unchanged file would become a new version");
 }

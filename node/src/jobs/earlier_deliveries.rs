@@ -29,7 +29,7 @@ pub(crate) fn files(ledger: &Ledger, job: &Job, spec: &CopySpec, target: &str) -
     let mut earlier: Vec<Job> =
         runs.into_iter().flat_map(|id| ledger.step_jobs(id, JobKind::Copy)).filter(is_same_copy).collect();
     let waits = spec.commit() == Commit::Run;
-    earlier.retain(|other| cursors::stays_with_its_run(&|| ledger, other));
+    earlier.retain(|other| cursors::stays_with_its_run(&|| ledger, job, spec, other));
     if waits && earlier.is_empty() {
         return None;
     }

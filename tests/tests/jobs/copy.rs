@@ -151,7 +151,11 @@ fn an_edit_of_a_schedule_keeps_its_mark_or_says_that_it_does_not() {
     };
     assert_eq!((set("a/", 1), copied()), ("null".to_owned(), json!(2)));
     assert_eq!((set("a/", 2), copied()), ("null".to_owned(), json!(0)));
-    assert!(set("b/", 2).contains("starts from the beginning"));
+    assert!(set("b/", 2).contains("relais cursors reset"));
+    let stopped = cluster.retry_until_accepted("POST", "/v1/schedules/yearly:trigger", &json!({}));
+    let stopped = cluster.await_state(stopped["id"].as_str().expect("an id"), "failed");
+    assert!(stopped["error"].to_string().contains("would never get the earlier data"), "{stopped}");
+    cluster.retry_until_accepted("POST", "/v1/cursors/yearly~copy:reset", &json!({}));
     assert_eq!(copied(), 2);
 }
 

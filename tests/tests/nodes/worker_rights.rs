@@ -68,7 +68,7 @@ const CALLS: [(&str, Outcome); 34] = [
     ("Workers", Rejected),
     ("SecretsOf", Rejected),
     ("StoreOutput", Rejected),
-    ("ArtifactStore", Answered),
+    ("KeptStore", Answered),
 ];
 
 const CONTROLS: [(&str, Outcome); 10] = [

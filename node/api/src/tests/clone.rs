@@ -170,7 +170,7 @@ async fn a_changed_schedule_keeps_its_hidden_values() {
 }
 
 #[actix_web::test]
-async fn the_clone_of_an_incremental_copy_warns_that_it_begins_anew() {
+async fn an_incremental_copy_can_only_be_cloned_for_another_destination() {
     let server = TestServer::current(0);
     let payload =
         json!({"from": {"path": "/srv/in", "modified": {"since": "last_success"}}, "to": {"path": "/srv/out"}});
@@ -178,6 +178,10 @@ async fn the_clone_of_an_incremental_copy_warns_that_it_begins_anew() {
     server.send_json("PUT", "/v1/schedules/pull", &schedule).await;
     let run = server.post("/v1/schedules/pull:trigger", "{}").await.json();
 
-    let clone = server.post(&format!("/v1/jobs/{}:clone", run["id"].as_str().unwrap()), "{}").await;
-    assert!(clone.status == 201 && clone.text.contains("starts from the beginning"), "{}", clone.text);
+    let path = format!("/v1/jobs/{}:clone", run["id"].as_str().unwrap());
+    let clone = server.post(&path, "{}").await;
+    assert!(clone.status == 409 && clone.text.contains("starts from the beginning"), "{}", clone.text);
+
+    let elsewhere = json!({"payload": {"from": payload["from"], "to": {"path": "/srv/test"}}});
+    assert_eq!(server.send_json("POST", &path, &elsewhere).await.status, 201);
 }

@@ -53,7 +53,7 @@ fn name(step: usize) -> String {
 fn written(step: &Step) -> Value {
     let needs: Map<String, Value> =
         step.needs.iter().map(|(need, condition)| (name(*need), json!(condition))).collect();
-    let mut fields = json!({"needs": needs, "allow_failure": step.allows_failure});
+    let mut fields = json!({"needs": needs, "allow_failure": step.allows_failure, "without_approval": true});
     if step.is_approval {
         fields["approval"] = json!({"text": format!("Edition {}?", step.edition)});
     } else {

@@ -77,7 +77,6 @@ async fn an_incremental_copy_continues_if_its_path_was_stored_as_a_number() {
         server.send_json("PUT", PATH, &schedule(&stored)).await;
         let changed = server.send_json("PUT", PATH, &schedule(&given)).await;
         assert_eq!(changed.json()["job"]["payload"]["from"]["path"], if continues { stored } else { given });
-        assert_eq!(changed.text.contains("starts from the beginning"), !continues, "{}", changed.text);
     }
 }
 

@@ -32,7 +32,7 @@ async fn overlap_needs_no_schedule_and_survives_a_round_trip() {
 }
 
 #[actix_web::test]
-async fn a_file_that_can_start_a_second_run_gets_a_warning() {
+async fn a_change_that_lets_a_file_start_a_second_run_is_rejected() {
     let server = TestServer::current(1);
     for (name, path) in [("nas", "/data"), ("alias", "/data/"), ("inner", "/data/drop")] {
         server.send_json("PUT", &format!("/v1/connections/{name}"), &json!({"type": "file", "path": path})).await;
@@ -46,6 +46,8 @@ async fn a_file_that_can_start_a_second_run_gets_a_warning() {
     let flat = json!({"connection": "alias", "path": "drop", "recursive": false});
     let inner = json!({"connection": "inner"});
 
+    let mut from_now = all.clone();
+    from_now["modified"] = json!({"since": "2021-01-01T00:00:00Z"});
     for (name, files, step, expected) in [
         ("w", &all, copy("nas", "drop/old/${{ run.date }}/"), Some("/steps/a/copy/to")),
         ("w", &all, copy("inner", "old"), Some("/steps/a/copy/to")),
@@ -56,15 +58,14 @@ async fn a_file_that_can_start_a_second_run_gets_a_warning() {
         ("w", &flat, copy("nas", "drop/old/"), None),
         ("w", &all, copy("nas", "out/"), Some("/on/files")),
         ("w", &inner, copy("nas", "out/"), Some("/on/files/connection")),
-        ("renamed", &inner, copy("nas", "out/"), Some("/on/files")),
+        ("renamed", &flat, copy("nas", "out/"), Some("/on/files")),
+        ("renamed", &from_now, copy("nas", "out/"), None),
+        ("w", &from_now, copy("nas", "out/"), None),
     ] {
         let definition = json!({"params": {"file": {}}, "on": {"files": files}, "steps": {"a": step}});
         let answer = put(&server, name, definition).await.json();
-        assert_eq!(answer["name"], name, "{answer}");
-
-        let mut warnings = answer["warnings"].as_array().into_iter().flatten();
-        let found = warnings.find(|warning| warning["detail"].to_string().contains("file"));
-        assert_eq!(found.and_then(|warning| warning["pointer"].as_str()), expected, "{answer}");
+        assert_eq!(answer["errors"][0]["pointer"].as_str(), expected, "{answer}");
+        assert_eq!(answer["name"] == name, expected.is_none(), "{answer}");
     }
 }
 

@@ -1,6 +1,6 @@
 //! Rejects cursors that can't work, and incremental copies that would lose or duplicate rows.
 
-use crate::definition::copy_step::{CommitPoint, End, StepCursor, Write};
+use crate::definition::copy_step::{CommitPoint, CopyStep, End, StepCursor, Write};
 use crate::definition::staging::{Load, cleaner_of};
 use crate::definition::{Step, Workflow};
 use crate::expression::template::paths_in;
@@ -105,9 +105,7 @@ pub(super) fn check_hazards(workflow: &Workflow, errors: &mut FieldErrors) {
             CommitPoint::Consumers => {
                 copy.unclear_consumer().or_else(|| copy.cursor.has_lookback.then(|| copy.doubled_rows()).flatten())
             }
-            CommitPoint::Run | CommitPoint::After(_) => {
-                copy.stuck_cursor().or_else(|| copy.early_commit()).or_else(|| copy.doubled_rows())
-            }
+            CommitPoint::Run | CommitPoint::After(_) => copy.early_commit().or_else(|| copy.doubled_rows()),
         };
         let doubt = if copy.load.copy.may_be_full() { IF_LAST_SUCCESS } else { "" };
         for detail in of_commit.into_iter().chain(copy.shared_cursor()).chain(copy.moved_files()) {
@@ -116,10 +114,14 @@ pub(super) fn check_hazards(workflow: &Workflow, errors: &mut FieldErrors) {
     }
 }
 
+/// Says what follows from a `commit` that the author has chosen. None of it loses data.
 pub(super) fn warnings(workflow: &Workflow) -> Vec<Warning> {
-    let warning =
-        |copy: Incremental<'_>| Some(Warning::new(&copy.load.step.pointer("/payload"), copy.needless_commit()?));
-    incremental_copies(workflow).filter_map(warning).collect()
+    let warning = |copy: Incremental<'_>| {
+        let detail = copy.needless_commit().or_else(|| copy.stuck_cursor()).or_else(|| copy.doubled_in_folder())?;
+        Some(Warning::new(&copy.load.step.pointer("/payload"), detail))
+    };
+    let has_chosen = |copy: &Incremental<'_>| matches!(copy.cursor.commit, CommitPoint::Run | CommitPoint::After(_));
+    incremental_copies(workflow).filter(has_chosen).filter_map(warning).collect()
 }
 
 struct Incremental<'a> {
@@ -167,10 +169,10 @@ impl Incremental<'_> {
         })
     }
 
-    fn needless_commit(&self) -> Option<&'static str> {
+    fn needless_commit(&self) -> Option<String> {
         let why = "no step follows this copy, so its cursor advances without waiting for parent or downstream \
             workflows; move the steps that use the data into this workflow";
-        (self.load.copy.defers_commit() && self.later().next().is_none()).then_some(why)
+        self.later().next().is_none().then(|| why.to_owned())
     }
 
     fn stuck_cursor(&self) -> Option<String> {
@@ -201,10 +203,8 @@ impl Incremental<'_> {
     }
 
     fn doubled_rows(&self) -> Option<String> {
-        stages_of(self.load).find_map(|stage| match stage.copy.is_load() {
-            true => self.doubled_by_merge(stage).or_else(|| self.doubled_in_table(stage)),
-            false => self.doubled_in_folder(),
-        })
+        let mut loads = stages_of(self.load).filter(|stage| stage.copy.is_load());
+        loads.find_map(|stage| self.doubled_by_merge(stage).or_else(|| self.doubled_in_table(stage)))
     }
 
     fn cause_of_repeat(&self) -> &'static str {
@@ -250,10 +250,10 @@ impl Incremental<'_> {
         let is_dated =
             has_placeholder || paths_in(&path.into()).iter().any(|read| read[0] == "run" || read[0] == "steps");
 
-        // With `lookback`, the author has asked for files that overlap.
-        (is_dated && self.load.copy.reads_rows && !self.cursor.has_lookback).then(|| {
-            "rows from a failed run are read again, so they would end up in two directories; write them to one directory, \
-             or use `commit: step`"
+        let CopyStep { reads_rows, target, .. } = self.load.copy;
+        (is_dated && *reads_rows && !target.is_artifact).then(|| {
+            "rows from a failed run are read again, so they end up in two directories; any program that reads both must \
+             deduplicate the rows"
                 .to_owned()
         })
     }

@@ -11,7 +11,7 @@ use crate::run::consumption::{Consumption, Tally};
 use crate::run::locks;
 use crate::run::state::{Source, item_of};
 use crate::run::versions::Versions;
-use relais_formats::{Batch, Commit, CursorTask, Leftover, Payload};
+use relais_formats::{Answer, Batch, Commit, CopyFields, CopySpec, CursorTask, Leftover, Payload, Record as _};
 use relais_protocol::ids::JobId;
 use relais_protocol::jobs::job::Job;
 use relais_protocol::jobs::state::JobState;
@@ -144,21 +144,27 @@ fn check_repeat(
     Ok(())
 }
 
-/// Returns whether no other run gets the artifacts of a copy, so that a repetition of the copy must deliver them again. With an
-/// explicit `commit`, the author has chosen that each file is processed once.
+/// Returns whether no other run gets the artifacts of an `earlier` copy, so that the job that repeats it must deliver them again.
+/// With an explicit `commit`, the author has chosen that each file is processed once.
 #[must_use]
-pub fn stays_with_its_run(source: &impl Source, job: &Job) -> bool {
-    let Ok(Payload::Copy(spec)) = Payload::parse(&job.spec.payload) else { return false };
-    if spec.commit() == Commit::Step {
+pub fn stays_with_its_run(source: &impl Source, job: &Job, spec: &CopySpec, earlier: &Job) -> bool {
+    if CopyFields::of_text(&earlier.spec.payload).cursor.commit.is(&Commit::Run) != Answer::Yes {
         return true;
     }
-
     let versions = Versions::default();
-    let Ok(user) = User::of(source, &versions, job, &spec) else { return false };
-    let load = user.load().filter(|load| load.awaits_use_of_artifacts());
-    load.is_some_and(|load| {
-        fate_of(source, &versions, &job.id.to_string(), load).is_ok_and(|fate| fate.tally.used_by.is_some())
-    })
+    let Ok(user) = User::of(source, &versions, job, spec) else { return false };
+    let Some((load, (run, _))) = user.load().filter(|load| load.awaits_use_of_artifacts()).zip(user.run.as_ref())
+    else {
+        return false;
+    };
+
+    // Within one run, the step may have been renamed since.
+    let tally = if earlier.workflow_run_id() == Some(run.id) {
+        Consumption::read(source, &versions, run, load, None).map(|all| all.of(item_of(job).map(|(_, item)| item)))
+    } else {
+        fate_of(source, &versions, &earlier.id.to_string(), load).map(|fate| fate.tally)
+    };
+    tally.is_ok_and(|tally| tally.used_by.is_some())
 }
 
 /// Returns the record that closes the batch to which a job added its rows, unless a later job has added more.

@@ -80,6 +80,11 @@ fn job_of(step: &Step, value: &Value) -> Option<Json> {
     let mut job = template.render_without_payload(Some(scope)).ok()?;
     job.payload = template.payload.render(Some(scope)).ok()?;
     step.copy().map_or(Ok(()), |copy| copy.check_window(job.payload.text())).ok()?;
+    // A full copy ignores a cursor without a name.
+    let has_no_cursor = relais_formats::increments_identity(job.payload.text()).is_none();
+    if step.copy().is_some_and(|copy| copy.has_default_commit() && copy.cursor_name().is_none()) && has_no_cursor {
+        job.payload = Json::map(job.payload.members().filter(|(name, _)| name != "cursor"));
+    }
     let job = job.into_json();
     step.check_job(&job).ok()?;
 
@@ -90,8 +95,7 @@ fn job_of(step: &Step, value: &Value) -> Option<Json> {
 
 /// What the workflow concludes about a step, whatever its parameters are.
 fn facts(step: &Step) -> String {
-    let of_copy =
-        step.copy().map(|copy| (copy.write, copy.is_dry_run, copy.reads_rows, copy.defers_commit(), copy.is_load()));
+    let of_copy = step.copy().map(|copy| (copy.write, copy.is_dry_run, copy.reads_rows, copy.is_load()));
     let files = (step.keeps_files(), step.takes_artifacts(), step.has_folder());
     format!("{:?}", (step.kind(), step.has_items, step.tolerates_failure(), step.runs_at_most_once(), files, of_copy))
 }
@@ -99,8 +103,9 @@ fn facts(step: &Step) -> String {
 /// The precautions that it takes. If it can't know a value, it may take more of them.
 fn precautions(valid: &ValidWorkflow) -> BTreeSet<String> {
     let copy = valid.definition.steps[0].copy();
-    let of_copy =
-        copy.iter().flat_map(|copy| [("cursor", copy.cursor.is_some()), ("repeats rows", copy.only_appends())]);
+    let of_copy = copy.iter().flat_map(|copy| {
+        [("cursor", copy.cursor.is_some()), ("repeats rows", copy.only_appends()), ("waits", copy.defers_commit())]
+    });
     let of_copy = of_copy.filter(|(_, is_taken)| *is_taken).map(|(name, _)| name.to_owned());
     of_copy.chain(valid.warnings.iter().map(|warning| warning.pointer.clone())).collect()
 }
@@ -167,24 +172,24 @@ fn fetch(since: &str, cursor: &Value, param: &Value) -> Option<ValidWorkflow> {
 }
 
 #[test]
-fn a_copy_that_a_parameter_can_make_incremental_is_warned_of_and_takes_a_cursor() {
+fn a_copy_that_a_parameter_can_make_incremental_waits_for_its_consumer() {
     let param = json!({"default": "last_success"});
-    let warnings = fetch(PARAMETER, &Value::Null, &param).unwrap().warnings;
-    assert!(warnings[0].detail.contains("the data may be lost"), "{warnings:?}");
-
-    let advised = fetch(PARAMETER, &json!({"name": "files", "commit": {"after": "second"}}), &param).unwrap();
-    assert!(advised.warnings.is_empty() && advised.definition.steps[0].copy().unwrap().defers_commit());
+    for cursor in [Value::Null, json!({"name": "files", "commit": {"after": "second"}})] {
+        let valid = fetch(PARAMETER, &cursor, &param).unwrap();
+        assert!(valid.warnings.is_empty() && valid.definition.steps[0].copy().unwrap().defers_commit());
+    }
 }
 
 #[test]
-fn a_window_that_cannot_be_last_success_gets_no_warning() {
+fn a_window_that_cannot_be_last_success_has_no_cursor() {
     for (since, param) in [
         (PARAMETER, json!({"type": "date"})),
         (PARAMETER, json!({"choices": ["1h", "24h"]})),
         ("${{ params.value }}T00:00:00Z", json!({})),
         ("${{ run.last_success_time }}", json!({})),
     ] {
-        assert!(fetch(since, &Value::Null, &param).unwrap().warnings.is_empty(), "{since} {param}");
+        let valid = fetch(since, &Value::Null, &param).unwrap();
+        assert!(valid.definition.steps[0].copy().unwrap().cursor.is_none(), "{since} {param}");
     }
 }
 

@@ -74,9 +74,10 @@ fn the_field_of_another_tool_leads_to_ours() {
 }
 
 #[test]
-fn a_placeholder_of_another_tool_gets_a_warning() {
+fn a_placeholder_of_another_tool_is_rejected() {
     for (word, count) in [("{{ ds }}", 1), ("{{ params.day }}", 1), ("${{ params.day }}", 0), ("{{ .State }}", 0)] {
         let written = json!({"workflow": "w", "params": {"day": {}}, "steps": {"a": {"command": ["echo", word]}}});
-        assert_eq!(check(written.to_string().as_bytes(), None).unwrap().warnings.len(), count, "{word}");
+        let errors = check(written.to_string().as_bytes(), None).err().map(|error| error.errors_under(""));
+        assert_eq!(errors.unwrap_or_default().len(), count, "{word}");
     }
 }

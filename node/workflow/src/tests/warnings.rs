@@ -1,4 +1,4 @@
-//! Definitions that are valid, but can succeed without their work.
+//! Definitions that could succeed without their work. They are rejected if that does harm, and otherwise get a warning.
 
 use serde_json::{Value, json};
 
@@ -147,11 +147,11 @@ fn bash_syntax_counts_only_in_the_code_of_a_script() {
 }
 
 #[test]
-fn an_expression_in_the_parameters_of_a_schedule_is_named() {
+fn an_expression_in_the_parameters_of_a_schedule_is_rejected() {
     let on = json!({"schedule": {"cron": "0 3 * * *", "params": {"tag": "of ${{ run.id }}"}}});
     let text = json!({"workflow": "w", "params": {"tag": {}}, "on": on, "steps": {"a": {"run": "true"}}}).to_string();
-    let valid = crate::check(text.as_bytes(), None).expect(&text);
-    assert_eq!(valid.warnings[0].pointer, "/on/schedule/params/tag");
+    let errors = crate::check(text.as_bytes(), None).expect_err(&text).errors_under("");
+    assert_eq!(errors[0].pointer, "/on/schedule/params/tag");
 }
 
 fn staging(clear: &str, cursor: &Value, merge: &str) -> Value {
@@ -165,7 +165,7 @@ fn staging(clear: &str, cursor: &Value, merge: &str) -> Value {
 
 #[test]
 fn a_staging_table_needs_a_cursor_that_waits_for_its_merge() {
-    let line = r#"add `cursor: {name: "w-pull", commit: {after: merge}}`"#;
+    let line = "add `cursor: {commit: {after: STEP}}`";
     for (clear, words) in [
         ("DELETE\nFROM \"etl\".\"Stage\"", line),
         ("truncate table other, stage", line),
@@ -173,7 +173,12 @@ fn a_staging_table_needs_a_cursor_that_waits_for_its_merge() {
         ("delete from stage where day < '2020-01-01'", ""),
         ("delete from stages; select * from stage", ""),
     ] {
-        warns(&staging(clear, &Value::Null, "call merge(); delete from stage"), words);
+        let mut steps = staging(clear, &Value::Null, "call merge(); delete from stage");
+        let valid = crate::check(json!({"workflow": "w", "steps": steps}).to_string().as_bytes(), None).unwrap();
+        assert_eq!(valid.definition.loads().any(|load| load.copy.defers_commit()), !words.is_empty(), "{clear}");
+
+        steps["report"] = json!({"needs": "merge", "run": "./report.sh"});
+        rejects(&steps, words);
         warns(&staging(clear, &json!({"name": "a", "commit": "run"}), "call merge()"), "");
     }
 }
@@ -184,7 +189,7 @@ fn a_lookback_needs_a_merge_that_knows_its_rows() {
         let merge = format!("insert into orders select * from stage{end}");
         let mut steps = staging("truncate stage", &json!({"name": "a", "commit": "run"}), &merge);
         steps["pull"]["copy"]["from"]["since"]["lookback"] = json!(100);
-        warns(&steps, words);
+        rejects(&steps, words);
     }
 }
 
@@ -216,19 +221,19 @@ fn a_load_must_not_replace_the_rows_that_another_has_staged() {
 }
 
 #[test]
-fn files_that_would_be_doubled_or_moved_away_get_a_warning() {
+fn files_that_would_be_doubled_or_moved_away_are_reported() {
     let mut steps = staging("select 1", &json!({"name": "a", "commit": "run"}), "call merge()");
     steps["pull"]["copy"]["to"] = json!({"connection": "lake", "path": "${{ run.date }}/", "format": "csv"});
-    warns(&steps, "end up in two files");
+    warns(&steps, "end up in two directories");
 
     let from = json!({"connection": "lake", "path": "in/", "format": "csv", "modified": {"since": "last_success"}});
     let archive = json!({"from": {"connection": "lake", "path": "in/"}, "to": {"path": "/done/"}, "mode": "move"});
     let load = json!({"from": from, "to": {"connection": "dwh", "table": "t"}});
-    warns(&json!({"load": {"copy": load}, "archive": {"needs": ["load"], "copy": archive}}), "move the files first");
+    rejects(&json!({"load": {"copy": load}, "archive": {"needs": ["load"], "copy": archive}}), "move the files first");
 }
 
 #[test]
-fn a_merge_in_another_workflow_gets_a_warning() {
+fn a_merge_in_another_workflow_is_rejected() {
     let steps = staging("truncate stage", &json!({"name": "a"}), "insert into orders select * from stage");
     let read = |name: &str, steps: Value| {
         crate::check(json!({"workflow": name, "steps": steps}).to_string().as_bytes(), None).unwrap().definition
@@ -245,7 +250,7 @@ fn a_delete_by_pattern_after_a_copy_could_take_unread_files() {
     let copy = json!({"from": {"connection": "share", "path": "in/"}, "to": {"connection": "share", "path": "tmp/"}});
     for (path, words) in [("in/*.csv", "arrive after `fetch`"), ("in/done.flag", ""), ("tmp/**", ""), ("old/*", "")] {
         let tidy = json!({"needs": "fetch", "delete": {"connection": "share", "path": path}});
-        warns(&json!({"fetch": {"copy": copy}, "tidy": tidy}), words);
+        rejects(&json!({"fetch": {"copy": copy}, "tidy": tidy}), words);
     }
 }
 
@@ -265,7 +270,7 @@ fn items_without_a_cursor_must_not_replace_each_other_either() {
 }
 
 #[test]
-fn a_downstream_merge_gets_a_warning_because_it_holds_no_lock() {
+fn a_downstream_merge_is_rejected_because_it_holds_no_lock() {
     let read = |definition: Value| crate::check(definition.to_string().as_bytes(), None).unwrap().definition;
     let filler = read(json!({"workflow": "fill", "steps": {"pull": load_of_day()}}));
     let merge = json!({"run": "./merge.sh"});
@@ -282,17 +287,17 @@ fn a_cursor_must_not_move_with_a_second_staging_table() {
     let mut steps = staging("truncate stage", &json!({"name": "a", "commit": {"after": "merge"}}), refill);
     warns(&steps, "");
     steps["publish"] = json!({"needs": ["merge"], "run": "./publish.sh"});
-    warns(&steps, "replaces the rows in `clean`");
+    rejects(&steps, "replaces the rows in `clean`");
 }
 
 #[test]
-fn a_placeholder_that_nothing_expands_is_named() {
+fn a_placeholder_that_nothing_expands_is_rejected() {
     for (step, words) in [
         (json!({"command": ["touch", "{{ run.date }}.csv"]}), "write `${{ run.date }}`"),
         (json!({"run": "true", "env": {"TO": "$HOME/backups"}}), "`$HOME` won't be expanded"),
         (json!({"run": "true", "env": {"TO": "${{ '$HOME' }}/${{ run.date }}"}}), ""),
         (json!({"run": "cp a $HOME"}), ""),
     ] {
-        warns(&json!({"a": step}), words);
+        rejects(&json!({"a": step}), words);
     }
 }

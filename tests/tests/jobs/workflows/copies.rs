@@ -82,6 +82,7 @@ fn later_steps_get_the_new_files_also_when_the_copy_is_repeated_or_finds_none() 
     let cluster = with_share();
     let mut fetch = copy(json!({"since": "last_success"}), "");
     fetch["to"] = json!({"path": "new/"});
+    fetch["cursor"] = json!({"commit": "step"});
     let steps = json!({
         "fetch": {"copy": fetch},
         "count": {"needs": "fetch", "run": r#"cd new; ls | wc -l > "$RELAIS_RESULT_FILE""#},

@@ -39,12 +39,12 @@ fn only_a_success_on_the_failed_node_mends_a_run() {
     assert_eq!(open_alerts(), 2);
 
     std::fs::write(&starts, "").expect("a file");
-    relais(&cluster, 0, &["retry", &first]);
+    relais(&cluster, 0, &["retry", &first, "--despite-warnings"]);
     assert_eq!(states(&ended(&cluster, &first)), "failed: backup failed");
 
     mended.open();
     send(&cluster, "POST", "nodes/n2:undrain", &json!({}));
-    relais(&cluster, 0, &["retry", &first]);
+    relais(&cluster, 0, &["retry", &first, "--despite-warnings"]);
     await_step(&cluster, &first, "backup", "succeeded");
 
     let results = ended(&cluster, &first)["steps"]["backup"]["results"].to_string();

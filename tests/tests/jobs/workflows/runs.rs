@@ -58,7 +58,10 @@ fn a_continued_run_repeats_only_what_has_failed() {
         relais(&cluster, 0, &[&["retry", &id], options].concat());
         ended(&cluster, &id)
     };
-    assert_eq!(states(&again(&[])), "failed: alarm succeeded, first succeeded, load failed, parts succeeded");
+    assert_eq!(
+        states(&again(&["--original"])),
+        "failed: alarm succeeded, first succeeded, load failed, parts succeeded"
+    );
     assert_eq!(done(), "3 alarm");
     let run = again(&["--latest"]);
     assert_eq!(states(&run), "succeeded: alarm skipped, first succeeded, load succeeded, parts succeeded");

@@ -296,7 +296,7 @@ impl<'a> Planner<'a> {
         let mut is_same = false;
         if let Some(before) = &before {
             keep_list_if_same(&before.job, &mut schedule.job);
-            edit::check_cursor_name(api, &before.job, &schedule.job)?;
+            warnings.extend(edit::review_cursor(api, &before.job, &schedule.job)?);
             is_same = Schedule { job: schedule.job.clone(), ..before.clone() } == schedule
                 && hidden::is_same_job(api, &before.job, &schedule.job).await?;
         }

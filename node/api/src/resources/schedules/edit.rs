@@ -100,7 +100,7 @@ async fn store(api: &Api, request: &Request, name: &str, body: &str, before: Opt
     let mut warnings = review(api, request, &set.schedule, warnings);
     if let Some(before) = &before {
         set.schedule.fields.extend(before.fields.project().cloned().map(field::Project));
-        check_cursor_name(api, &before.job, &set.schedule.job)?;
+        warnings.extend(review_cursor(api, &before.job, &set.schedule.job)?);
         warnings.extend((request.method == "PUT").then(|| resets_warning(before, &set.schedule, &body)).flatten());
     }
     let name = set.schedule.name.clone();
@@ -152,29 +152,36 @@ fn with_stored_numbers(mut job: String, before: &JobSpec) -> String {
     job
 }
 
-/// Rejects a change after which an incremental copy would deliver its old data to the same place again.
-pub(crate) fn check_cursor_name(api: &Api, before: &JobSpec, after: &JobSpec) -> Result<(), Problem> {
+/// Rejects a change after which an incremental copy would deliver its old data to the same place again. Returns a warning if its
+/// next run may ask where to continue.
+pub(crate) fn review_cursor(api: &Api, before: &JobSpec, after: &JobSpec) -> Result<Option<Warning>, Problem> {
     if identity(before).is_none() || identity(after).is_none() {
-        return Ok(());
+        return Ok(None);
     }
     let [before, after] = [before, after].map(|job| CopyFields::of_text(&job.payload));
-    let Some(name) = before.cursor.name.as_str().filter(|name| Some(name) != after.cursor.name.as_str().as_ref())
-    else {
-        return Ok(());
-    };
-
-    let cursors =
-        Cursor::all_named(&api.backend.ledger(), &name).map_err(|why| Problem::new(ProblemKind::Internal, why))?;
     let place =
         |copy: &CopyFields| [&*copy.to.end.connection, &*copy.to.end.path, &*copy.to.end.table].map(Input::as_written);
-    if cursors.is_empty() || place(&before) != place(&after) {
-        return Ok(());
+    let has_same_place = place(&before) == place(&after);
+
+    match (before.cursor.name.as_str(), after.cursor.name.as_str()) {
+        (None, None) if !has_same_place => {
+            let detail = "the destination has changed, so the next run may stop and ask where to continue; decide that now with \
+                `relais cursors set` or `relais cursors reset`";
+            Ok(Some(Warning::new("/job/payload/to", detail)))
+        }
+        (Some(name), new) if has_same_place && new.as_ref() != Some(&name) => {
+            let cursors = Cursor::all_named(&api.backend.ledger(), &name);
+            if cursors.map_err(|why| Problem::new(ProblemKind::Internal, why))?.is_empty() {
+                return Ok(None);
+            }
+            let detail = format!(
+                "the copy would no longer use the cursor `{name}`, so it would copy old data again; keep that name. To start \
+                 over, first run `relais cursors delete {name}`"
+            );
+            Err(Problem::invalid_field("/job/payload/cursor", detail))
+        }
+        _ => Ok(None),
     }
-    let detail = format!(
-        "the copy would no longer use the cursor `{name}`, so it would copy old data again; keep that name. To start over, \
-         first run `relais cursors delete {name}`"
-    );
-    Err(Problem::invalid_field("/job/payload/cursor", detail))
 }
 
 /// Names the values that a schedule loses because `body` leaves them out.

@@ -61,13 +61,10 @@ async fn a_continued_run_repeats_only_what_has_failed_in_its_descendants() {
     assert_eq!(preview["outdated_children"], json!(["shop"]));
     assert_says(&preview["steps"], "all.shops.check");
 
-    assert_eq!(
-        send(&server, "POST", "runs:retry?state=failed", json!({"despite_warnings": true})).await["runs"]
-            .as_array()
-            .unwrap()
-            .len(),
-        1
-    );
+    for (latest, continued) in [(json!(null), 0), (json!(false), 1)] {
+        let wish = json!({"despite_warnings": true, "latest": latest});
+        assert_eq!(send(&server, "POST", "runs:retry?state=failed", wish).await["continued"], continued);
+    }
     assert_eq!(work(&server, Some("nara")), ["shop.check", "shop.unlock"]);
     assert_eq!(get(&server, &run).await["state"], "failed");
 

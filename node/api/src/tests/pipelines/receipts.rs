@@ -117,8 +117,8 @@ async fn a_receipt_does_not_count_for_other_work_or_after_a_repeated_need() {
     let caller = json!({"steps": {"call": {"workflow": "pay"}}});
     for (definition, wish) in [
         (payment("100"), json!({"latest": true})),
-        (payment("100"), json!({"from": "prepare"})),
-        (caller, json!({"from": "call"})),
+        (payment("100"), json!({"from": "prepare", "latest": false})),
+        (caller, json!({"from": "call", "latest": false})),
     ] {
         let (server, run) = started(definition).await;
         let (key, failed) = book(&server, AttemptOutcome::Failed);

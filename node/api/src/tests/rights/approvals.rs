@@ -14,7 +14,7 @@ async fn asking(order: Value) -> (TestServer, String) {
     let server = TestServer::current(2);
     send(&server, "PUT", "workflows/buy", json!({"steps": {"order": {"run": ":"}}})).await;
     let sign = json!({"approval": {"text": "Order?", "exclude_starter": true}});
-    let tidy = json!({"needs": {"order": "finished"}, "wait": 0});
+    let tidy = json!({"needs": {"order": "finished"}, "wait": 0, "without_approval": true});
     send(&server, "PUT", "workflows/w", json!({"steps": {"sign": sign, "order": order, "tidy": tidy}})).await;
     for name in ["clerk", "boss"] {
         add_token(&server, name, json!([{"role": "run"}]));

@@ -24,6 +24,7 @@ fn the_file_that_a_run_has_waited_for_or_written_is_loaded() {
     for step in [wait, export] {
         let mut pipeline = with_young_files();
         pipeline.definition["steps"]["clear"] = step;
+        pipeline.copy()["to"]["replace"] = json!(true);
         pipeline.apply();
 
         let left = json!([{"path": "other.csv", "action": "skipped", "bytes": 5, "reason": "too_young"}]);

@@ -75,10 +75,14 @@ fn a_copied_cursor_name_is_reported_and_feeds_no_other_table() {
     twin["workflow"] = json!("refunds");
     twin["steps"]["pull"]["copy"]["from"]["table"] = json!("refunds");
     pipeline.nodes[0].home.write("project/refunds.yaml", &twin.to_string(), THEN);
-    assert!(pipeline.apply().contains("also has a cursor named `orders`"));
+    assert!(pipeline.rejected().contains("also has a cursor named `orders`"));
 
+    // A cursor outlasts its workflow, so only the run can notice this.
+    pipeline.nodes[0].run("apply project/orders.yaml");
     pipeline.add(1);
     pipeline.night();
+    pipeline.nodes[0].run("workflows rm orders");
+    pipeline.nodes[0].run("apply project/refunds.yaml");
     assert!(pipeline.said("run refunds --wait").contains("belongs to the table `source`"));
 }
 

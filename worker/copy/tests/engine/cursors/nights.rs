@@ -145,8 +145,9 @@ impl Nights {
         self.note(if flags.contains("from") { "repeat" } else { "continue" }, &format!("{at}{flags}"));
 
         let id = self.runs[at].id.clone();
+        let version = if flags.contains("latest") { "" } else { " --original" };
         let ended = self.disturbed(|pipeline| {
-            pipeline.nodes[0].run(&format!("retry {id} --yes{flags}"));
+            pipeline.nodes[0].run(&format!("retry {id} --yes{flags}{version}"));
             vec![id]
         });
         self.check(at, &ended[0])

@@ -64,6 +64,7 @@ fn a_step_that_cleans_up_costs_no_rows() {
     let steps = &mut pipeline.definition["steps"];
     steps["tidy"] = sql_step("tidy", &[], "DELETE FROM stage");
     steps["tidy"]["needs"] = json!({"merge": "finished"});
+    steps["tidy"]["without_approval"] = json!(true);
     pipeline.apply();
     let run = failed_merge(&mut pipeline, "north");
     pipeline.nodes[0].run(&format!("retry {run} --yes"));
@@ -98,6 +99,7 @@ fn a_green_run_that_has_merged_nothing_moves_no_cursor() {
 
     pipeline.definition["steps"]["merge"]["if"] = Value::Null;
     pipeline.definition["steps"]["merge"]["allow_failure"] = json!(true);
+    pipeline.definition["steps"]["report"]["needs"] = json!({"merge": "succeeded"});
     pipeline.apply();
     pipeline.failing("merge", |pipeline| pipeline.night());
 
@@ -157,28 +159,6 @@ fn a_position_is_not_used_for_another_column_or_another_team() {
     pipeline.definition["defaults"] = json!({"queue": "other"});
     pipeline.apply();
     assert!(pipeline.said("run theirs --wait").contains("belongs to a copy in another queue"));
-}
-
-#[test]
-#[ignore = "needs sqlite3"]
-fn shops_that_have_shared_a_cursor_get_no_guessed_position() {
-    let mut pipeline = Pipeline::on_sqlite(Way::Table);
-    let named = pipeline.copy()["cursor"].take();
-    let find = json!({"connection": "erp", "query": "SELECT :shop AS name", "params": {"shop": "${{ params.shop }}"}});
-    pipeline.definition["steps"]["find"] = json!({"sql": find});
-    pipeline.definition["steps"]["clear"]["needs"] = json!(["find"]);
-    pipeline.copy()["from"]["params"]["shop"] = json!("${{ steps.find.result.rows[0].name }}");
-    assert!(pipeline.apply().contains("all values of `params.shop` share one cursor"));
-    pipeline.add(5);
-    pipeline.night();
-    pipeline.ended(&pipeline.start("south"));
-
-    pipeline.copy()["cursor"] = named;
-    pipeline.apply();
-    assert!(pipeline.said("run orders -p shop=south --wait").contains("relais cursors reset orders-south"));
-    pipeline.change("west", 1, 1, 0);
-    pipeline.ended(&pipeline.start("west"));
-    assert_eq!(pipeline.ids("stage"), "1");
 }
 
 fn add_workflow(pipeline: &Pipeline, definition: &Value) {
@@ -261,6 +241,8 @@ fn a_load_without_commit_asks_if_removed_rows_may_have_been_merged() {
     for (way, reloads) in [(Way::Table, true), (Way::Table, false), (Way::Files, true), (Way::Files, false)] {
         let mut pipeline = after_first_night(way);
         pipeline.copy()["cursor"]["commit"] = Value::Null;
+        // Like a stored procedure, this doesn't show that it empties the table.
+        pipeline.definition["steps"]["clear"] = sql_step("clear", &[], "DELETE FROM stage WHERE id > 0");
         pipeline.apply();
         failed_merge(&mut pipeline, "north");
         pipeline.night();

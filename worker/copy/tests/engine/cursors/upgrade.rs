@@ -54,7 +54,6 @@ fn a_step_goes_on_after_the_upgrade_and_after_it_gets_a_name() {
                 pipeline.night();
             } else {
                 pipeline.copy()["from"]["connection"] = other_connection(way);
-                pipeline.apply();
             }
 
             finish_upgrade(&pipeline);
@@ -193,4 +192,28 @@ fn a_connection_of_0_9_0_stays_in_utc_until_it_gets_a_zone() {
         pipeline.nodes[0].run(&format!("{set}{more}"));
         assert_eq!(pipeline.said("connections show db").contains("time_zone"), has_zone);
     }
+}
+
+#[test]
+#[ignore = "needs sqlite3 and the released programs"]
+fn shops_that_have_shared_a_cursor_get_no_guessed_position() {
+    let mut pipeline = on_release("0.9.0", Way::Table);
+    let named = pipeline.copy()["cursor"].take();
+    let find = json!({"connection": "erp", "query": "SELECT :shop AS name", "params": {"shop": "${{ params.shop }}"}});
+    pipeline.definition["steps"]["find"] = json!({"sql": find});
+    pipeline.definition["steps"]["clear"]["needs"] = json!(["find"]);
+    pipeline.copy()["from"]["params"]["shop"] = json!("${{ steps.find.result.rows[0].name }}");
+    pipeline.apply();
+    pipeline.nodes[0].upgrade();
+    assert!(pipeline.rejected().contains("all values of `params.shop` would share one cursor"));
+    pipeline.add(5);
+    pipeline.night();
+    pipeline.ended(&pipeline.start("south"));
+
+    pipeline.copy()["cursor"] = named;
+    pipeline.apply();
+    assert!(pipeline.said("run orders -p shop=south --wait").contains("relais cursors reset orders-south"));
+    pipeline.change("west", 1, 1, 0);
+    pipeline.ended(&pipeline.start("west"));
+    assert_eq!(pipeline.ids("stage"), "1");
 }
