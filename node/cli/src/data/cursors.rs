@@ -1,7 +1,6 @@
 //! `relais cursors`: lists, shows, sets and deletes the cursors of incremental copies.
 
 use crate::shared::args::ClientOptions;
-use crate::shared::definitions;
 use crate::shared::failure::{Failure, one_line};
 use crate::shared::output::humanize::{or_dash, relative_time, utc_time};
 use crate::shared::output::table::Table;
@@ -66,11 +65,18 @@ struct Filter {
 #[derive(clap::Args)]
 struct Selector {
     /// The cursor name
-    #[arg(value_parser = definitions::name)]
+    #[arg(value_parser = cursor_name)]
     name: String,
     /// The queue that owns the cursor, if several queues have a cursor with this name
     #[arg(long, value_name = "NAME")]
     queue: Option<String>,
+}
+
+/// A default name has several parts, and can be longer than a chosen one.
+fn cursor_name(text: &str) -> Result<String, &'static str> {
+    let is_valid = text.starts_with(|c: char| c.is_ascii_alphanumeric())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || "._-~".contains(c));
+    is_valid.then(|| text.to_owned()).ok_or("this is not a cursor's name; `relais cursors` lists them")
 }
 
 impl Selector {

@@ -1,6 +1,6 @@
 //! Rejects cursors that can't work, and incremental copies that would lose or duplicate rows.
 
-use crate::definition::copy_step::{CommitPoint, CopyStep, End, StepCursor, Write};
+use crate::definition::copy_step::{CommitPoint, End, StepCursor, Write};
 use crate::definition::staging::{Load, cleaner_of};
 use crate::definition::{Step, Workflow};
 use crate::expression::template::paths_in;
@@ -100,7 +100,9 @@ fn incremental_copies(workflow: &Workflow) -> impl Iterator<Item = Incremental<'
 pub(super) fn check_hazards(workflow: &Workflow, errors: &mut FieldErrors) {
     for copy in incremental_copies(workflow).filter(|copy| !copy.load.copy.is_dry_run) {
         let of_commit = match copy.cursor.commit {
-            CommitPoint::Unset => copy.emptied_table().or_else(|| copy.doubled_by_lookback()),
+            CommitPoint::Unset => {
+                copy.emptied_table().or_else(|| copy.abandoned_folder()).or_else(|| copy.doubled_by_lookback())
+            }
             CommitPoint::Step => copy.doubled_by_lookback(),
             CommitPoint::Consumers => {
                 copy.unclear_consumer().or_else(|| copy.cursor.has_lookback.then(|| copy.doubled_rows()).flatten())
@@ -157,6 +159,24 @@ impl Incremental<'_> {
              them in this workflow, or add `cursor: {{commit: step}}` if only the newest rows matter",
             cleaner.name
         ))
+    }
+
+    /// Waiting would put a failed run's data into two directories, and not waiting would leave it unprocessed.
+    fn abandoned_folder(&self) -> Option<String> {
+        let target = &self.load.copy.target;
+        let reads_it = |later: &&Step| later.copy().is_some_and(|copy| copy.source == *target);
+        let reader = &self.later().find(reads_it).filter(|_| self.has_folder_per_run())?.name;
+        Some(format!(
+            "if `{reader}` fails, no later run would read this run's directory; add `cursor: {{commit: {{after: {reader}}}}}` \
+             to copy the data again, or `cursor: {{commit: step}}` if you will retry the failed run"
+        ))
+    }
+
+    fn has_folder_per_run(&self) -> bool {
+        let End { path, is_artifact, .. } = &self.load.copy.target;
+        let has_placeholder = ["{date}", "{year}", "{month}", "{day}", "{time}"].iter().any(|one| path.contains(one));
+        let reads_run = paths_in(&path.as_str().into()).iter().any(|read| read[0] == "run" || read[0] == "steps");
+        (has_placeholder || reads_run) && !is_artifact
     }
 
     fn doubled_by_lookback(&self) -> Option<String> {
@@ -245,13 +265,7 @@ impl Incremental<'_> {
 
     /// A run replaces the files of a failed run only in the same folder.
     fn doubled_in_folder(&self) -> Option<String> {
-        let path = self.load.copy.target.path.as_str();
-        let has_placeholder = ["{date}", "{year}", "{month}", "{day}", "{time}"].iter().any(|one| path.contains(one));
-        let is_dated =
-            has_placeholder || paths_in(&path.into()).iter().any(|read| read[0] == "run" || read[0] == "steps");
-
-        let CopyStep { reads_rows, target, .. } = self.load.copy;
-        (is_dated && *reads_rows && !target.is_artifact).then(|| {
+        (self.has_folder_per_run() && self.load.copy.reads_rows).then(|| {
             "rows from a failed run are read again, so they end up in two directories; any program that reads both must \
              deduplicate the rows"
                 .to_owned()

@@ -1,7 +1,7 @@
 //! Checks the field `shell`, and rejects Bash syntax in a script that `sh` would misread.
 
 use crate::definition::Step;
-use crate::definition::shell_code::code_of;
+use crate::definition::shell_code::{code_of, has_pipe, tests_early_exit};
 use crate::definition::step_fields::{SHELLS, StepFields};
 use crate::names::unknown;
 use relais_spec::fields::{FieldErrors, push};
@@ -38,6 +38,7 @@ pub(super) fn check_name_of_shell(fields: &StepFields, pointer: &str, errors: &m
 
 pub(super) fn check(step: &Step, pointer: &str, errors: &mut FieldErrors) {
     check_syntax(step, pointer, errors);
+    check_pipes(step, pointer, errors);
     if !step.own.shell.is_given() {
         return;
     }
@@ -52,6 +53,18 @@ pub(super) fn check(step: &Step, pointer: &str, errors: &mut FieldErrors) {
         Some(_) => return check_name_of_shell(&step.own, pointer, errors),
     };
     push(errors, &format!("{pointer}/shell"), &why);
+}
+
+/// Such a script runs without `pipefail`, which is only safe if it has no other pipes.
+fn check_pipes(step: &Step, pointer: &str, errors: &mut FieldErrors) {
+    let Some(script) = step.script().filter(|script| script.would_misread_pipe()) else { return };
+    let code = code_of(&script.text);
+    if has_pipe(&code.lines().filter(|line| !tests_early_exit(line)).collect::<Vec<_>>().join("\n")) {
+        let why = "this script's pipes need `pipefail`, but that can turn a match of `| grep -q` or `| head` into a false \
+            condition; use `| grep -c PATTERN >/dev/null`, which reads all its input, or decide with `set -o pipefail` or \
+            `set +o pipefail`";
+        push(errors, &format!("{pointer}/run"), why);
+    }
 }
 
 fn check_syntax(step: &Step, pointer: &str, errors: &mut FieldErrors) {

@@ -4,11 +4,13 @@ use super::store::Cursor;
 use crate::definition::Workflow;
 use crate::definition::copy_step::Write;
 use crate::definition::staging::Load;
+use crate::expression::template::paths_in;
 use crate::run::state::Source;
 use crate::run::versions::Versions;
 use relais_protocol::jobs::spec::JobSpec;
 use relais_spec::Warning;
 use relais_spec::fields::{FieldErrors, push};
+use relais_spec::json::Json;
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -104,6 +106,9 @@ fn of_edit(before: Load<'_>, load: Load<'_>) -> Result<Option<String>, String> {
     let has_other_table = table(before).zip(table(load)).is_some_and(|(old, new)| old != new);
     let has_same_target = before.copy.target == load.copy.target;
 
+    if has_same_target && !has_other_table {
+        check_new_values(before, load)?;
+    }
     match (before.copy.cursor_name(), load.copy.cursor_name()) {
         (Some(name), _) if has_same_target && !has_other_table => Err(format!(
             "after this edit, the step would no longer use the cursor `{name}`, so it would copy old data again; keep that \
@@ -120,6 +125,37 @@ fn of_edit(before: Load<'_>, load: Load<'_>) -> Result<Option<String>, String> {
         }
         _ => Ok(None),
     }
+}
+
+/// A new value of a parameter gets a new cursor. That is right for a new shop, but not if the old cursor already covered its rows.
+fn check_new_values(before: Load<'_>, load: Load<'_>) -> Result<(), String> {
+    let [old_start, start] = [before, load].map(|load| load.copy.fields.from.since.after.json());
+    if !load.copy.reads_rows || load.copy.write == Write::Upsert || old_start != start {
+        return Ok(());
+    }
+
+    let in_name =
+        |load: Load<'_>| paths_in(&load.copy.cursor_name().map_or_else(|| load.copy.ends.clone(), Json::from));
+    let [old_paths, paths] = [before, load].map(in_name);
+    for param in &load.workflow.params {
+        let path = vec!["params".to_owned(), param.name.clone()];
+        let old_param = before.workflow.params.iter().find(|old| old.name == param.name);
+        let default = param.default.as_ref().map(|value| value.as_str().unwrap_or(value.text().into()).into_owned());
+
+        // A parameter that replaces a literal value leaves the other values untouched.
+        let replaces_literal = default.is_some_and(|value| before.copy.ends.text().contains(&value));
+        let is_renamed = old_paths.len() >= paths.len();
+        let is_split = !old_paths.contains(&path) && !is_renamed && !replaces_literal;
+        let is_new_bound = param.kind != "string" && old_param.is_some_and(|old| old.default != param.default);
+        if paths.contains(&path) && (is_split || is_new_bound) {
+            return Err(format!(
+                "after this edit, another value of `params.{}` would get a new cursor, and copy rows again that this step has \
+                 already delivered; add `upsert`, or set `since.after` to the position from which new cursors start",
+                param.name
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn of_twin(load: Load<'_>, other: &Workflow) -> Option<String> {

@@ -186,7 +186,7 @@ fn explain_pending(
     let why = match consumption.of(item_of(job).map(|(_, item)| item)).missing {
         _ if run.is_trial() => "this run is a trial".to_owned(),
         Some(missing) => {
-            if load.named_merge().is_none() {
+            if load.merges().len() > 1 {
                 advice = format!(
                     ". If that step doesn't merge the data, {}",
                     load.workflow.advise_named_merge(load.at, load.copy)

@@ -148,7 +148,13 @@ pub fn open(
 }
 
 fn without_cursor(user: &User<'_>, task: &mut CopyTask) -> Result<(), String> {
-    if user.spec.load().is_some() {
+    if user.is_trial() && user.spec.commit() == Commit::Run {
+        // Otherwise a load would store its position in the database, and the first real run would start there.
+        let name = user.default_name.clone().unwrap_or_default();
+        let cursor = Cursor { name, key: new_key(&user.job.id.to_string()), ..Cursor::default() };
+        task.cursor =
+            Some(Box::new(fill(task, user, Opened { cursor, position: None, version: 0, seen: None }, false)));
+    } else if user.spec.load().is_some() {
         // The database has the position, together with the rows.
         task.increments_key.clone_from(&user.first_key);
     } else if user.run.is_some() && !user.is_trial() {
@@ -314,7 +320,10 @@ fn fill(task: &mut CopyTask, user: &User<'_>, opened: Opened, stores_progress: b
     }
 
     // The data that a trial delivers to its own steps must still reach the next real run.
-    let stays = user.is_trial() && spec.delivers() && spec.commit() == Commit::Step;
+    // Nor may it replace the pending position by which a half-finished run stops the others.
+    let waits_by_default =
+        spec.commit() == Commit::Run && user.load().is_some_and(|load| load.copy.has_default_commit());
+    let stays = user.is_trial() && (waits_by_default || spec.delivers() && spec.commit() == Commit::Step);
     if stores_progress && !stays {
         task.success_key = Some(cursor.key.clone());
         task.schedule = cursor.owner().cloned();

@@ -5,6 +5,7 @@
 
 use super::store::{Cursor, Pending, batch_id, pending_id, position_id, put, read, remove};
 use super::user::User;
+use crate::definition::Step;
 use crate::definition::copy_step::CommitPoint;
 use crate::definition::staging::Load;
 use crate::run::consumption::{Consumption, Tally};
@@ -158,13 +159,25 @@ pub fn stays_with_its_run(source: &impl Source, job: &Job, spec: &CopySpec, earl
         return false;
     };
 
-    // Within one run, the step may have been renamed since.
-    let tally = if earlier.workflow_run_id() == Some(run.id) {
-        Consumption::read(source, &versions, run, load, None).map(|all| all.of(item_of(job).map(|(_, item)| item)))
-    } else {
-        fate_of(source, &versions, &earlier.id.to_string(), load).map(|fate| fate.tally)
+    if earlier.workflow_run_id() != Some(run.id) {
+        return fate_of(source, &versions, &earlier.id.to_string(), load)
+            .is_ok_and(|fate| fate.tally.used_by.is_some());
+    }
+
+    // This round has reset the consumers, so only the jobs of earlier rounds show what they did.
+    let own_item = item_of(job).map(|(_, item)| item);
+    let has_used = |consumer: &Step, other: Job| {
+        let has_other_item = own_item.zip(item_of(&other)).is_some_and(|(own, (_, item))| own != item);
+        let is_of_consumer = other.role().step().is_some_and(|step| step.name == consumer.name);
+        is_of_consumer
+            && other.state == JobState::Succeeded
+            && other.created_at >= earlier.created_at
+            && !has_other_item
     };
-    tally.is_ok_and(|tally| tally.used_by.is_some())
+    load.consumers().map(|at| &load.workflow.steps[at]).any(|consumer| {
+        let kind = consumer.kind().job_kind();
+        kind.is_some_and(|kind| source.ledger().step_jobs(run.id, kind).any(|other| has_used(consumer, other)))
+    })
 }
 
 /// Returns the record that closes the batch to which a job added its rows, unless a later job has added more.

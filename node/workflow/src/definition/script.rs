@@ -2,7 +2,7 @@
 //!
 //! The result is a plain command, so a worker needs to know nothing of scripts, and an image needs nothing of Relais.
 
-use super::shell_code::{code_of, has_pipe};
+use super::shell_code::{code_of, has_pipe, tests_early_exit};
 use super::step_fields::{SHELLS, StepFields};
 use relais_protocol::feature::Feature;
 use relais_spec::json::Json;
@@ -68,6 +68,15 @@ impl Script {
         ["sh", "dash", "ash"].contains(&self.program())
     }
 
+    /// Returns whether `pipefail` could change the outcome of a condition, and the author hasn't decided about it.
+    pub(crate) fn would_misread_pipe(&self) -> bool {
+        let code = code_of(&self.text);
+        self.is_for_posix_shell()
+            && !self.follows_shell()
+            && !code.contains("pipefail")
+            && code.lines().any(tests_early_exit)
+    }
+
     /// Returns the command that runs it under these rules of the cluster.
     pub(super) fn command(&self, rules: u16) -> Json {
         let first_line = self.first_line.iter().map(String::as_str);
@@ -88,15 +97,19 @@ impl Script {
         if words.is_empty() {
             words.push(program);
         }
-        let checks_pipes = Feature::SafeSteps.is_in(rules) || program == "bash" && self.follows_shell();
+        let code = code_of(&self.text);
+        let checks_pipes =
+            Feature::SafeSteps.is_in(rules) && !self.would_misread_pipe() || program == "bash" && self.follows_shell();
         let has_pipefail = checks_pipes && !self.is_for_plain_sh();
         words.extend(if has_pipefail { &["-euo", "pipefail"][..] } else { &["-eu"] });
 
-        let may_have_pipe = checks_pipes && !self.follows_shell() && self.text.replace("||", "").contains('|');
+        let may_have_pipe = checks_pipes
+            && !self.follows_shell()
+            && (self.text.replace("||", "").contains('|') || code.contains("pipefail"));
         let (prelude, arguments) = match program {
             "bash" => (BASH_PRELUDE.to_owned(), None),
             _ if has_pipefail || !may_have_pipe => (String::new(), None),
-            _ if has_pipe(&code_of(&self.text)) => {
+            _ if has_pipe(&code) || code.contains("pipefail") => {
                 (format!("{TRY_PIPEFAIL} || {OR_BASH}; set --; "), Some(["sh", &self.text]))
             }
             // The bar is probably data, which is no reason to reject the shell.

@@ -52,7 +52,7 @@ pub(crate) fn code_of(script: &str) -> String {
 }
 
 /// Returns whether the [code](code_of) of a script has a pipe.
-pub(super) fn has_pipe(code: &str) -> bool {
+pub(crate) fn has_pipe(code: &str) -> bool {
     let spaced =
         code.replace("||", " ").replace(">|", " ").replace(";;", " ;; ").replace(')', " ) ").replace("esac", "esac ");
 
@@ -70,6 +70,26 @@ pub(super) fn has_pipe(code: &str) -> bool {
         last_two = [last_two[1], word];
     }
     false
+}
+
+/// Returns whether a line of code tests a pipe whose last command stops reading early. With `pipefail`, the writer's SIGPIPE
+/// would make that test false although it matched.
+pub(crate) fn tests_early_exit(line: &str) -> bool {
+    let is_condition = line.split([' ', '\t', ';']).any(|word| ["if", "elif", "while", "until", "!"].contains(&word));
+    let is_chained = line.contains("&&") || line.contains("||");
+
+    line.replace("||", ";").split('|').skip(1).any(|command| {
+        let mut words = command.split([';', '&']).next().unwrap_or_default().split_whitespace();
+        let stops_early = |word: &str| {
+            let is_short = word.starts_with('-') && !word.starts_with("--") && word.contains(['q', 'm']);
+            is_short || ["--quiet", "--silent", "--max-count"].iter().any(|long| word.starts_with(long))
+        };
+        match words.next() {
+            Some("grep" | "egrep" | "fgrep") => (is_condition || is_chained) && words.any(stops_early),
+            Some("head") => is_condition && !line.contains('$'),
+            _ => false,
+        }
+    })
 }
 
 /// Returns the texts before and after `end`.

@@ -33,6 +33,9 @@ fn a_failure_inside_a_pipe_fails_the_script_unless_its_shell_is_sh() {
         (json!({"run": "#!/bin/bash\n(exit 3) | cat"}), 3),
         (json!({"run": "(exit 3) | cat", "shell": "sh"}), 0),
         (json!({"run": "set +o pipefail; (exit 3) | cat"}), 0),
+        (json!({"run": "set +o pipefail\ntrue"}), 0),
+        (json!({"run": "if seq 200000 | grep -q 1; then exit 0; fi; exit 9"}), 0),
+        (json!({"run": "#!/bin/bash\nseq 200000 | grep --quiet 1 || exit 9"}), 0),
         (json!({"run": "echo a | grep -q 'a\\|b'; test $# = 0"}), 0),
     ] {
         assert_eq!(run(&words_of(&step, RULES)).status.code(), Some(code), "{step}");

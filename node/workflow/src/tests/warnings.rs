@@ -130,6 +130,9 @@ fn needs_that_exclude_each_other_are_named() {
 fn bash_syntax_counts_only_in_the_code_of_a_script() {
     for (script, words) in [
         ("set -o pipefail; dump|zip", ""),
+        ("if list | grep -q a; then exit; fi\nload", ""),
+        ("if list | grep -q a; then exit; fi\ndump | zip", "false condition"),
+        ("if list | grep -c a >/dev/null; then exit; fi\ndump | zip", ""),
         ("if [ \"$a\" == b ]; then exit 1; fi", "`==`"),
         ("if (( a > 1 )); then exit 1; fi", "`((`"),
         ("#!/bin/sh\nload &> log", "`&>`"),
@@ -181,6 +184,19 @@ fn a_staging_table_needs_a_cursor_that_waits_for_its_merge() {
         rejects(&steps, words);
         warns(&staging(clear, &json!({"name": "a", "commit": "run"}), "call merge()"), "");
     }
+}
+
+#[test]
+fn a_directory_that_only_its_own_run_reads_needs_a_commit() {
+    let from = json!({"connection": "share", "path": "in/", "modified": {"since": "last_success"}});
+    let steps = |path: &str, cursor: Value| {
+        let load = json!({"from": {"connection": "lake", "path": path, "format": "csv"}, "to": {"connection": "dwh", "table": "t"}});
+        let fetch = json!({"from": from, "to": {"connection": "lake", "path": path}, "cursor": cursor});
+        json!({"fetch": {"copy": fetch}, "load": {"needs": "fetch", "copy": load}})
+    };
+    rejects(&steps("${{ run.date }}/", Value::Null), "no later run would read");
+    rejects(&steps("${{ run.date }}/", json!({"commit": {"after": "load"}})), "");
+    rejects(&steps("all/", Value::Null), "");
 }
 
 #[test]

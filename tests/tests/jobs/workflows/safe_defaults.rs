@@ -4,7 +4,7 @@ use super::{ended, get, id_of, one_node, relais, send, start, states, write};
 use relais_tests::cluster::{Cluster, Options};
 use serde_json::{Value, json};
 use std::fs::{self, File};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 fn lines_of(path: &str) -> Vec<String> {
     fs::read_to_string(path).expect("a log").lines().map(str::to_owned).collect()
@@ -54,7 +54,8 @@ fn a_future_run_deletes_only_what_is_old_today() {
     let cluster = one_node();
     let [old, new] = [("old", 30), ("new", 1)].map(|(name, days)| {
         let path = write(&cluster, &format!("backups/{name}.gz"), "dump");
-        let time = SystemTime::now() - Duration::from_secs(days * 86_400);
+        let written = fs::metadata(&path).and_then(|file| file.modified()).expect("a time");
+        let time = written - Duration::from_secs(days * 86_400);
         File::options().write(true).open(&path).and_then(|file| file.set_modified(time)).expect("a time");
         path
     });

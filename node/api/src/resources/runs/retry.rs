@@ -134,7 +134,7 @@ impl NextRound {
         if is_outdated && body.latest.is_none() && body.version.is_none() {
             let detail = "the workflow has changed since this run started; add --latest --keep-succeeded to use the new \
                 version, or --original to use the old one (in the API, set `latest`)";
-            return Err(Problem::of_field(ProblemKind::Conflict, "/latest", detail));
+            return Err(conflict(detail));
         }
         Ok(())
     }

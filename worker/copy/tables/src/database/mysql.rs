@@ -32,6 +32,10 @@ pub(super) struct Mysql {
     /// The zone in which the session began, if its rules are known. A copy may have left it for UTC.
     zone: Option<TimeZone>,
     is_in_utc: bool,
+    /// The fixed offset, in seconds, to which a load has moved the session.
+    load_offset: Option<i32>,
+    /// A time whose offset the server has ignored, although it differs from the session's.
+    misread_time: Option<String>,
 }
 
 impl Mysql {
@@ -56,7 +60,14 @@ impl Mysql {
             .init(vec!["SET NAMES utf8mb4", "SET default_storage_engine = InnoDB"]);
         let driver = Driver::new()?;
         let connection = driver.within(login.timeout, Conn::new(options))??;
-        let mut session = Self { connection, driver, zone: server.time_zone.clone(), is_in_utc: false };
+        let mut session = Self {
+            connection,
+            driver,
+            zone: server.time_zone.clone(),
+            is_in_utc: false,
+            load_offset: None,
+            misread_time: None,
+        };
         zone::enter(&mut session)?;
         Ok(session)
     }
@@ -76,7 +87,9 @@ impl Mysql {
         let Ok(found) = self.driver.run(request) else { return };
 
         for (level, code, message) in found.iter().filter(|(_, code, _)| Some(*code) != ignored_code) {
-            messages::tell(&format!("{level} (Code {code})"), &String::from_utf8_lossy(message));
+            let message = String::from_utf8_lossy(message);
+            messages::tell(&format!("{level} (Code {code})"), &message);
+            zone::note_misread_time(self, *code, &message);
         }
         if count > found.len() {
             messages::tell("warning", &format!("the server kept only {} of {count} warnings", found.len()));
@@ -143,7 +156,7 @@ impl Session for Mysql {
             Ok::<_, Error>(())
         })?;
         self.tell_any_warnings(None);
-        Ok(())
+        zone::check_misread_time(self)
     }
 
     fn all_of(&mut self, table: &[String]) -> Result<String> {
@@ -257,9 +270,9 @@ impl Session for Mysql {
     }
 
     fn insert(&mut self, target: &Target, rows: &[Row]) -> Result<()> {
-        zone::prepare_load(self, target)?;
+        let rows = zone::prepare_load(self, target, rows)?;
         let (mut sql, columns) = (format!("INSERT INTO {} VALUES ", target.sql), &target.columns);
-        for row in rows {
+        for row in rows.iter() {
             for (index, (column, value)) in columns.iter().zip(row.values()).enumerate() {
                 sql.push(if index == 0 { '(' } else { ',' });
                 encode(value, &column.kind, &mut sql);
@@ -293,8 +306,8 @@ impl Session for Mysql {
     }
 
     fn update_known(&mut self, table: &str, target: &Target, rows: &[Row]) -> Result<BTreeSet<usize>> {
-        zone::prepare_load(self, target)?;
-        update::known_rows(self, table, target, rows)
+        let rows = zone::prepare_load(self, target, rows)?;
+        update::known_rows(self, table, target, &rows)
     }
 
     fn quote(&self, name: &str) -> String {

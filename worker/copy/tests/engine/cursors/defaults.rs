@@ -94,7 +94,7 @@ fn a_staging_table_waits_for_its_only_consumer_and_several_need_a_choice() {
         pipeline.night();
         assert_eq!(pipeline.ids("orders"), "1 2", "{way:?}");
 
-        pipeline.definition["steps"]["report"] = sql_step("report", &["merge"], "SELECT 1");
+        pipeline.definition["steps"]["report"] = sql_step("report", &["merge"], "DELETE FROM orders WHERE id < 0");
         pipeline.copy()["cursor"] = json!({"commit": {"after": "merge"}});
         pipeline.apply();
         pipeline.add(3);
@@ -156,4 +156,47 @@ fn a_new_destination_stops_the_copy_until_somebody_decides() {
     pipeline.nodes[0].run("cursors reset orders~pull~north --yes");
     pipeline.night();
     assert_eq!(pipeline.ids("other"), "1");
+}
+
+#[test]
+#[ignore = "needs sqlite3"]
+fn a_trial_neither_takes_data_from_real_runs_nor_stops_them() {
+    for way in [Way::Table, Way::Files] {
+        let mut pipeline = Pipeline::on_sqlite(way);
+        pipeline.copy()["cursor"] = Value::Null;
+        pipeline.definition["steps"].as_object_mut().unwrap().remove("report");
+        pipeline.nodes[0].home.write("project/orders.yaml", &pipeline.definition.to_string(), THEN);
+
+        // The first trial comes before the workflow is stored.
+        for (id, merged) in [(1, "1"), (2, "2")] {
+            pipeline.add(id);
+            pipeline.nodes[0].run("run project/orders.yaml --wait");
+            pipeline.database.sql("DELETE FROM orders");
+            pipeline.apply();
+            pipeline.night();
+            assert!(pipeline.ids("orders").ends_with(merged), "{way:?}");
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs sqlite3"]
+fn a_parameter_must_not_split_a_cursor_that_covered_all_values() {
+    let mut pipeline = appending();
+    let by_shop = pipeline.copy().clone();
+    pipeline.copy()["from"] =
+        json!({"connection": "erp", "query": "SELECT * FROM source", "since": {"column": "changed"}});
+    pipeline.apply();
+    pipeline.change("south", 1, 1, 0);
+    pipeline.add(2);
+    pipeline.night();
+
+    *pipeline.copy() = by_shop;
+    assert!(pipeline.rejected().contains("another value of `params.shop`"));
+    pipeline.copy()["from"]["since"]["after"] = json!("2020-01-01 02:00:00");
+    pipeline.apply();
+    pipeline.change("south", 3, 1, 180);
+    pipeline.night();
+    pipeline.ended(&pipeline.start("south"));
+    assert_eq!(pipeline.ids("stage"), "1 2 3");
 }

@@ -78,11 +78,13 @@ fn a_copied_cursor_name_is_reported_and_feeds_no_other_table() {
     assert!(pipeline.rejected().contains("also has a cursor named `orders`"));
 
     // A cursor outlasts its workflow, so only the run can notice this.
-    pipeline.nodes[0].run("apply project/orders.yaml");
+    std::fs::remove_file(pipeline.nodes[0].home.join("project/refunds.yaml")).unwrap();
+    pipeline.apply();
     pipeline.add(1);
     pipeline.night();
     pipeline.nodes[0].run("workflows rm orders");
-    pipeline.nodes[0].run("apply project/refunds.yaml");
+    pipeline.definition = twin;
+    pipeline.apply();
     assert!(pipeline.said("run refunds --wait").contains("belongs to the table `source`"));
 }
 

@@ -90,7 +90,7 @@ fn a_step_that_cleans_up_costs_no_rows() {
 #[ignore = "needs sqlite3"]
 fn a_green_run_that_has_merged_nothing_moves_no_cursor() {
     let mut pipeline = after_first_night(Way::Table);
-    let tidy = "UPDATE stage SET shop = trim(shop); INSERT INTO faults SELECT count(*) FROM stage";
+    let tidy = "UPDATE stage SET shop = trim(shop)";
     pipeline.definition["steps"]["tidy"] = sql_step("tidy", &["pull"], tidy);
     pipeline.definition["steps"]["merge"]["needs"] = json!(["tidy"]);
     pipeline.definition["steps"]["merge"]["if"] = json!("${{ params.shop == 'west' }}");
@@ -103,8 +103,9 @@ fn a_green_run_that_has_merged_nothing_moves_no_cursor() {
     pipeline.apply();
     pipeline.failing("merge", |pipeline| pipeline.night());
 
-    // Any consumer could be the merge, so a trial may only run the one that appends once the workflow names the real merge.
-    assert!(pipeline.said("run project/orders.yaml --wait").contains("commit: {after: STEP}"));
+    // Any consumer could be the merge, so one may only append once the workflow names the real merge.
+    pipeline.definition["steps"]["tidy"] = sql_step("tidy", &["pull"], "INSERT INTO faults SELECT count(*) FROM stage");
+    assert!(pipeline.rejected().contains("commit: {after: STEP}"));
     pipeline.copy()["cursor"]["commit"] = json!({"after": "merge"});
     pipeline.apply();
     pipeline.nodes[0].run("run project/orders.yaml --wait");

@@ -101,6 +101,22 @@ fn a_loaded_time_without_an_offset_is_in_the_zone_of_the_session() {
 }
 
 #[test]
+#[ignore = "needs MariaDB"]
+fn mysql_keeps_its_local_time_in_defaults_and_never_drops_an_offset_unnoticed() {
+    let (mut database, files) = (mysql(), Folder::new());
+    database.end = database.end.with("time_zone", "server");
+    database.sql("CREATE TABLE t (sold timestamp NULL, loaded datetime DEFAULT now())");
+    files.write("t.csv", "sold\n2026-07-01 02:00Z\n", THEN);
+    database.load(&files.end().at("t.csv"), "t").run().ok();
+    assert_eq!(database.sql("SELECT sold FROM t WHERE loaded > now() + INTERVAL 5 HOUR"), "2026-07-01 02:00:00");
+
+    let query = "SELECT count(*) AS n FROM t WHERE sold <= :time";
+    let until = |time: &str| run(&database, json!({"query": query, "params": {"time": time}}));
+    until("2026-07-01T03:00:00Z").fails(2, "ignores the offset");
+    assert_eq!(until("2026-07-01T08:00:00+05:30").ok().result["rows"], json!([{"n": 1}]));
+}
+
+#[test]
 #[ignore = "needs MariaDB and sqlite3"]
 fn a_zone_that_would_have_no_effect_is_refused() {
     let payload = |zone: &str| json!({"query": "SELECT 1", "time_zone": zone});

@@ -1,6 +1,6 @@
 //! Runs the statements of a job in MySQL or MariaDB.
 
-use super::zone::offset_of;
+use super::zone::{check_misread_time, offset_of};
 use super::{Mysql, column, decode};
 use crate::answer::{self, Answer};
 use crate::database::{Interrupt, Login, SILENCE_MAX_SECONDS, Session, Statements, messages};
@@ -34,6 +34,7 @@ impl Statements for Mysql {
     }
 
     fn run(&mut self, statement: &Statement, _: bool, answer: &mut Answer) -> Result<u64> {
+        check_misread_time(self)?;
         let sql = statement.text(|_| "?".to_owned());
         let connection = &mut self.connection;
         let zone = self.zone.as_ref();
@@ -75,6 +76,7 @@ impl Statements for Mysql {
     }
 
     fn end_script(&mut self) -> Result<()> {
+        check_misread_time(self)?;
         self.execute("COMMIT")
     }
 }

@@ -1,18 +1,21 @@
 //! The time zone of a session in MySQL.
 //!
 //! The server sends, compares and reads a `TIMESTAMP` as a time on the session's clock, without an offset. When summer time
-//! ends, two instants have the same such time. So the instants of a copy never travel in another zone than UTC.
+//! ends, two instants have the same such time. So the instants of a copy only travel in UTC, or with another fixed offset.
 
 use super::Mysql;
 use crate::database::{Session, Target, messages};
 use crate::error::{Error, Result};
-use crate::row::Column;
+use crate::row::{Column, Row};
+use crate::time::Moment;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::{self, AmbiguousOffset, Offset, TimeZone};
 use mysql_async::prelude::Queryable;
 use relais_formats::Relation;
+use std::borrow::Cow;
 
+const TRUNCATED_VALUE: u16 = 1_292;
 const UNKNOWN_TIME_ZONE: u16 = 1_298;
 
 /// Moves the session to the zone that the user has chosen, or finds out which one the server has given it.
@@ -57,13 +60,54 @@ pub(super) fn prepare_export(session: &mut Mysql, relation: &Relation) -> Result
     Ok(())
 }
 
-/// MariaDB has no literal with an offset.
-pub(super) fn prepare_load(session: &mut Mysql, target: &Target) -> Result<()> {
+/// Returns the rows with their instants as the session reads them. MariaDB has no literal with an offset, so the session moves to
+/// its zone's current offset. There no hour repeats, and `NOW()` in defaults and triggers is still the local time.
+pub(super) fn prepare_load<'a>(session: &mut Mysql, target: &Target, rows: &'a [Row]) -> Result<Cow<'a, [Row]>> {
     if session.is_in_utc || !target.columns.iter().any(|column| column.kind.is_instant()) {
-        return Ok(());
+        return Ok(Cow::Borrowed(rows));
     }
-    messages::tell("warning", "this load fills a TIMESTAMP column, so the table's defaults and triggers run in UTC");
-    leave(session)
+    if session.load_offset.is_none() {
+        let query = "SELECT TIMESTAMPDIFF(SECOND, UTC_TIMESTAMP(), NOW())";
+        let seconds: i32 = session.driver.run(session.connection.query_first(query))?.unwrap_or_default();
+        session.execute(&format!("SET time_zone = '{}'", offset_text(seconds)))?;
+        session.load_offset = Some(seconds);
+    }
+
+    let ahead = i64::from(session.load_offset.unwrap_or_default());
+    let in_session = |row: &Row| {
+        let mut changed = Row::default();
+        for (column, value) in target.columns.iter().zip(row.values()) {
+            // The zero date is no instant, and stays as it is.
+            let instant = value.filter(|_| column.kind.is_instant()).and_then(Moment::parse);
+            match (instant.and_then(|utc| Moment { seconds: utc.seconds + ahead, ..utc }.civil()), value) {
+                (Some(local), _) => changed.push_display(local),
+                (None, Some(text)) => changed.push(text),
+                (None, None) => changed.push_null(),
+            }
+        }
+        changed
+    };
+    Ok(Cow::Owned(rows.iter().map(in_session).collect()))
+}
+
+/// The server drops the offset of a text like `2026-07-01T01:00:00Z` with only a warning, and reads the rest as local time.
+pub(super) fn note_misread_time(session: &mut Mysql, code: u16, message: &str) {
+    let Some(text) = message.split('\'').nth(1).filter(|_| code == TRUNCATED_VALUE) else { return };
+    let Some(meant) = Moment::parse(text).filter(|moment| moment.has_offset) else { return };
+
+    let local = Moment { seconds: meant.seconds + meant.offset, ..meant };
+    let zone = if session.is_in_utc { Some(TimeZone::UTC) } else { session.zone.clone() };
+    if zone.and_then(|zone| local.in_zone(&zone)).is_none_or(|read| read.seconds != meant.seconds) {
+        session.misread_time = Some(text.to_owned());
+    }
+}
+
+pub(super) fn check_misread_time(session: &Mysql) -> Result<()> {
+    let Some(time) = &session.misread_time else { return Ok(()) };
+    Err(Error::Fatal(format!(
+        "the server ignores the offset of \"{time}\", and would read it as a time in the session's zone; pass the time in that \
+         zone, or set `time_zone` to the zone of this value"
+    )))
 }
 
 /// See [`Session::with_instants_in_utc`].
@@ -135,9 +179,13 @@ pub(super) fn offset_of(local: &str, zone: Option<&TimeZone>) -> Option<String> 
         );
         return None;
     };
-    let sign = if offset.is_negative() { '-' } else { '+' };
-    let minutes = offset.seconds().abs() / 60;
-    Some(format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60))
+    Some(offset_text(offset.seconds()))
+}
+
+fn offset_text(seconds: i32) -> String {
+    let sign = if seconds < 0 { '-' } else { '+' };
+    let minutes = seconds.abs() / 60;
+    format!("{sign}{:02}:{:02}", minutes / 60, minutes % 60)
 }
 
 #[cfg(test)]
