@@ -165,6 +165,7 @@ fn a_trial_neither_takes_data_from_real_runs_nor_stops_them() {
         let mut pipeline = Pipeline::on_sqlite(way);
         pipeline.copy()["cursor"] = Value::Null;
         pipeline.definition["steps"].as_object_mut().unwrap().remove("report");
+        pipeline.nodes[0].run("apply project");
         pipeline.nodes[0].home.write("project/orders.yaml", &pipeline.definition.to_string(), THEN);
 
         // The first trial comes before the workflow is stored.
