@@ -109,6 +109,8 @@ pub enum Feature {
     /// A failure inside a pipe fails its script, values are escaped in the text of a form or an XML body, a cursor
     /// waits for the steps that use its data, and a new database connection uses the server's time zone.
     SafeSteps,
+    /// Revoking the last API token doesn't turn authentication off.
+    StaysClosed,
 }
 
 impl Feature {
@@ -148,7 +150,7 @@ impl Feature {
             | Self::MissingWork
             | Self::UntrustedWorkers
             | Self::RewordedReasons => 9,
-            Self::ReasonCodes | Self::UndisturbedAttempts | Self::SafeSteps => 10,
+            Self::ReasonCodes | Self::UndisturbedAttempts | Self::SafeSteps | Self::StaysClosed => 10,
         }
     }
 

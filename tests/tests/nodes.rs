@@ -4,6 +4,7 @@ mod addresses;
 mod backup;
 mod certificates;
 mod clock;
+mod closed_access;
 mod copies;
 mod crossing;
 mod damage;

@@ -132,7 +132,7 @@ def test_a_stopped_worker_leaves_no_request_for_jobs_behind(proxy, worker):
 
 def test_a_client_uses_http_proxy(proxy, monkeypatch):
     monkeypatch.setenv("HTTP_PROXY", f"http://ann:a%40b@{proxy.address}")
-    Relais("relais.invalid:7700").command(["true"]).result(90)
+    Relais("http://relais.invalid:7700").command(["true"]).result(90)
     assert proxy.seen[0] == ("http://relais.invalid:7700/v1/jobs", "Basic YW5uOmFAYg==")
 
 
@@ -142,6 +142,11 @@ def test_tls_goes_through_a_tunnel(cluster, proxy):
     with contextlib.closing(Connection(Address("https", *proxy.node, ""), tls, 90, through)) as connection:
         assert connection.exchange("GET", "/v1/cluster", {}, b"", 90).headers["relais-node"] == "n1"
     assert proxy.seen == [(cluster.addresses[0], "Basic a")]
+
+
+def test_only_this_machine_gets_plain_http_by_default():
+    texts = ["127.0.0.1:7700", "localhost", "[::1]:7700", "http://jobs.invalid", "jobs.invalid", "203.0.113.9:7700"]
+    assert [Address.parse(text).scheme for text in texts] == ["http"] * 4 + ["https"] * 2
 
 
 @pytest.mark.parametrize(

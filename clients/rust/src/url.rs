@@ -2,10 +2,11 @@
 
 use reqwest::Url;
 use std::fmt;
-use std::net::IpAddr;
+use std::net::{IpAddr, UdpSocket};
 use std::str::FromStr;
 
-/// The base URL of a node's API, without a trailing slash. Users write `HOST:PORT`, or a URL with a path prefix.
+/// The base URL of a node's API, without a trailing slash. Users write `HOST:PORT`, or a URL with a path prefix. Without a
+/// scheme, it uses HTTPS unless the host is this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Address(String);
 
@@ -24,6 +25,18 @@ impl Address {
     pub fn is_loopback(&self) -> bool {
         let host = self.host();
         host == "localhost" || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    }
+
+    /// A node that listens on one interface gives that address to its jobs, which have no CA certificate.
+    fn is_on_this_machine(&self) -> bool {
+        // Connecting a UDP socket sends nothing. It only chooses the source address, which equals a local destination.
+        let is_own = |ip: IpAddr| {
+            let any = if ip.is_ipv4() { IpAddr::from([0_u8; 4]) } else { IpAddr::from([0_u8; 16]) };
+            let source =
+                UdpSocket::bind((any, 0)).and_then(|socket| socket.connect((ip, 1)).and_then(|()| socket.local_addr()));
+            ip.is_unspecified() || source.is_ok_and(|source| source.ip() == ip)
+        };
+        self.is_loopback() || self.host().trim_matches(['[', ']']).parse().is_ok_and(is_own)
     }
 
     /// Returns the port.
@@ -56,13 +69,19 @@ impl FromStr for Address {
         if url.query().is_some() || url.fragment().is_some() || !url.username().is_empty() {
             return invalid("an address can't have a query, a fragment or a user name");
         }
-        Ok(Self(url.as_str().trim_end_matches('/').to_owned()))
+
+        let address = Self(url.as_str().trim_end_matches('/').to_owned());
+        if text.contains("://") || address.is_on_this_machine() {
+            Ok(address)
+        } else {
+            format!("https://{text}").parse()
+        }
     }
 }
 
 impl fmt::Display for Address {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.0.strip_prefix("http://").unwrap_or(&self.0))
+        f.write_str(self.0.strip_prefix("http://").filter(|_| self.is_loopback()).unwrap_or(&self.0))
     }
 }
 
@@ -99,11 +118,16 @@ mod tests {
         let table = [
             ("127.0.0.1:7700", "http://127.0.0.1:7700/v1"),
             ("http://n1/", "http://n1/v1"),
+            ("localhost:7700", "http://localhost:7700/v1"),
+            ("n1:7700", "https://n1:7700/v1"),
+            ("203.0.113.9:7700", "https://203.0.113.9:7700/v1"),
             ("https://x.example/relais/", "https://x.example/relais/v1"),
             (" [::1]:7700", "http://[::1]:7700/v1"),
         ];
         for (text, url) in table {
-            assert_eq!(text.parse::<Address>().unwrap().url("/v1"), url);
+            let address: Address = text.parse().unwrap();
+            assert_eq!(address.url("/v1"), url);
+            assert_eq!(address.to_string().parse(), Ok(address));
         }
         let address: Address = "https://[::1]:7700/relais".parse().unwrap();
         assert_eq!((address.host().as_str(), address.is_encrypted()), ("[::1]", true));

@@ -1,14 +1,15 @@
 //! Access control: the `Host` and `Origin` headers, encryption, and API tokens.
 //!
-//! While the cluster has no API token, requests from this machine may do everything, and requests from other machines
-//! are refused unless the node runs with `--insecure-http`. Once there is a token, every request needs one, even after
-//! all tokens have expired. Once sign-on was set up, that stays so even without any token.
+//! Until the cluster gets an API token or sign-on, root, the node's user and its group may do everything from this machine. Other
+//! requests are refused unless the node runs with `--insecure-http`. From then on, every request needs a token, even after all
+//! tokens have expired or were revoked.
 //!
 //! There is one exception, so that nobody is locked out permanently: the owner of a trusted node's data directory may
 //! manage tokens, with the secret in it. Loopback alone is not enough, because jobs send requests from there, too.
 
 mod catch_up;
 mod invalid_tokens;
+mod local_user;
 pub(crate) mod logins;
 pub(crate) mod long_requests;
 mod origin;
@@ -18,6 +19,7 @@ pub(crate) mod worker_nodes;
 
 pub(crate) use catch_up::CatchUp;
 pub(crate) use invalid_tokens::InvalidTokens;
+pub(crate) use local_user::LocalUser;
 pub(crate) use origin::{allowed_host, allowed_origin};
 pub(crate) use peer::Peer;
 pub(crate) use plain_http::{PlainClients, check_plain_http};
@@ -57,7 +59,7 @@ pub(crate) struct LocalAccess {
 /// The status of a token, and whether there are others.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TokenStatus {
-    /// `true` if the cluster has any API token, or has had sign-on.
+    /// `true` if the cluster has had an API token or sign-on.
     pub(crate) any_token: bool,
     /// `true` if there is a valid admin token for the whole cluster.
     pub(crate) any_admin: bool,
@@ -211,7 +213,15 @@ pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: 
             Ok(Caller { name, role, details })
         }
         (Some(_), None) if token_status.any_token || !is_local => Err(refused(invalid_token(api, peer.address))),
-        _ if !token_status.any_token && (is_local || api.config.insecure) => Ok(unnamed()),
+        _ if !token_status.any_token && api.config.insecure => Ok(unnamed()),
+        _ if !token_status.any_token && is_local => match peer.user.is_trusted().await {
+            true => Ok(unnamed()),
+            false => Err(refused(Problem::new(
+                ProblemKind::Unauthorized,
+                "without an API token, only root, the user that the node runs as and the members of that user's group may use \
+                 this node. Ask one of them to run `relais token create --role submit`, and set RELAIS_TOKEN to the result",
+            ))),
+        },
         _ if peer.is_proxy && !token_status.any_token => Err(Problem::new(
             ProblemKind::Unauthorized,
             "requests that come through a proxy require an API token, and the cluster has none yet. Run `relais token create \

@@ -98,7 +98,7 @@ async fn handle(
     // A proxy may pass its own login on.
     let token = bearer_token(headers)
         .or_else(|wrong| if matches!(route.permission, Permission::None) { Ok(None) } else { Err(wrong) })?;
-    let peer = auth::Peer::of(peer, headers);
+    let peer = auth::Peer::of(peer, http.conn_data().copied().unwrap_or_default(), headers);
     let mut caller = auth::identify(api, peer, token, route).await?;
     caller.details.prefers_brief_leases = prefers(headers, "lease=brief");
     caller.details.prefers_delayed_alert = prefers(headers, "alert=delayed");

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import ipaddress
 import json
 import os
+import socket
 import ssl
 from collections.abc import Sequence
 from dataclasses import dataclass, field
@@ -28,12 +30,14 @@ class Address:
 
     @classmethod
     def parse(cls, text: str) -> Address:
+        """Without a scheme, the address uses HTTPS unless its host is this machine."""
         try:
             url = urlsplit(text.strip() if "://" in text else f"http://{text.strip()}")
             if url.scheme not in ("http", "https") or not url.hostname or url.username or " " in url.netloc:
                 raise ValueError
             usual = DEFAULT_PORT if "://" not in text else 443 if url.scheme == "https" else 80
-            return cls(url.scheme, url.hostname, url.port or usual, url.path.rstrip("/"))
+            scheme = url.scheme if "://" in text or _is_this_machine(url.hostname) else "https"
+            return cls(scheme, url.hostname, url.port or usual, url.path.rstrip("/"))
         except ValueError:
             raise RelaisError(
                 f"{text!r} is not a valid address; use a format such as 10.0.0.5:7700 or https://host:7700"
@@ -69,7 +73,9 @@ class Settings:
             if not context:
                 raise RelaisError(f"RELAIS_CONTEXT is `{named}`, but there is no such context; see `relais context list`")
             token = token or context.get("token")
-        addr = addr or context.get("addr") or f"127.0.0.1:{DEFAULT_PORT}"
+        # `relais login` stores every HTTPS address with its scheme.
+        stored = [text if "://" in text else f"http://{text}" for text in context.get("addr", [])]
+        addr = addr or stored or f"127.0.0.1:{DEFAULT_PORT}"
         texts = [text for text in addr.split(",") if text.strip()] or [addr] if isinstance(addr, str) else addr
         token = (token or os.environ.get("RELAIS_TOKEN", "").strip() or context.get("token") or "").strip()
         if not (token.isascii() and token.isprintable()):
@@ -79,6 +85,19 @@ class Settings:
 
     def tls(self) -> ssl.SSLContext:
         return ssl.create_default_context(cadata=self.authority)
+
+
+def _is_this_machine(host: str) -> bool:
+    try:
+        ip = ipaddress.ip_address(host)
+        if ip.is_loopback or ip.is_unspecified:
+            return True
+        # Connecting a UDP socket sends nothing. It only chooses the source address, which equals a local destination.
+        with socket.socket(socket.AF_INET if ip.version == 4 else socket.AF_INET6, socket.SOCK_DGRAM) as probe:
+            probe.connect((host, 1))
+            return ipaddress.ip_address(probe.getsockname()[0]) == ip
+    except (ValueError, OSError):
+        return host == "localhost"
 
 
 def _context_in_use(named: str) -> Json:

@@ -1,5 +1,6 @@
 //! Where a request comes from. A proxy on the node's machine connects over loopback, but its clients are elsewhere.
 
+use super::LocalUser;
 use actix_web::http::header::HeaderMap;
 use std::net::IpAddr;
 
@@ -26,14 +27,15 @@ pub(crate) struct Peer {
     pub(crate) address: IpAddr,
     /// Whether it passes on the request of somebody else.
     pub(crate) is_proxy: bool,
+    pub(crate) user: LocalUser,
 }
 
 impl Peer {
     /// The peer of a request with these headers.
-    pub(crate) fn of(address: IpAddr, headers: &HeaderMap) -> Self {
+    pub(crate) fn of(address: IpAddr, user: LocalUser, headers: &HeaderMap) -> Self {
         let is_of_proxy =
             |name: &str| PROXY_HEADERS.contains(&name) || PROXY_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
-        Self { address: address.to_canonical(), is_proxy: headers.keys().any(|name| is_of_proxy(name.as_str())) }
+        Self { address: address.to_canonical(), is_proxy: headers.keys().any(|name| is_of_proxy(name.as_str())), user }
     }
 
     /// Returns whether the client itself is on the node's machine.

@@ -305,8 +305,20 @@ pub(crate) fn shown(document: &Document) -> Value {
 }
 
 /// A new password or address must not open a definition to everybody. A new one gets the queues of its admin.
-pub(crate) fn queues_if_left_out(caller: &Caller, before: Option<&Document>) -> Vec<QueuePattern> {
-    before.map_or_else(|| caller.admin_queues().unwrap_or_default(), |before| before.queues.clone())
+pub(crate) fn queues_if_left_out(
+    ledger: &Ledger,
+    caller: &Caller,
+    id: &DocumentId,
+    before: Option<&Document>,
+) -> Result<Vec<QueuePattern>, Problem> {
+    if before.is_none() && caller.is_cluster_admin() && !ledger.team_queues().is_empty() {
+        let detail = format!(
+            "this cluster has teams, so say which queues may use the {id}: add --queue NAME, or --queue '*' to share it with \
+             all of them (in a file or in the API, set `queues`)"
+        );
+        return Err(Problem::invalid_field("/queues", detail));
+    }
+    Ok(before.map_or_else(|| caller.admin_queues().unwrap_or_default(), |before| before.queues.clone()))
 }
 
 pub(crate) fn parse_queues(queues: Vec<String>) -> Result<Vec<QueuePattern>, Problem> {
@@ -367,7 +379,10 @@ impl<'a> Change<'a> {
         queues: Option<Vec<QueuePattern>>,
         nodes: Option<Labels>,
     ) -> Result<(StatusCode, DefinitionView), Problem> {
-        let queues = queues.unwrap_or_else(|| queues_if_left_out(self.caller, self.before.as_ref()));
+        let queues = match queues {
+            Some(queues) => queues,
+            None => queues_if_left_out(&api.backend.ledger(), self.caller, &self.id, self.before.as_ref())?,
+        };
         let nodes = nodes.or_else(|| Some(self.before.as_ref()?.nodes.clone())).unwrap_or_default();
         let content = Document { text, queues, nodes };
         if self.before.is_none() && api.backend.ledger().documents(self.id.kind).count() >= DOCUMENTS_MAX {

@@ -20,6 +20,7 @@
 //! With TLS the wrapper sees the decrypted bytes, so the same limits hold. [`Connection::accept`] tells both apart by the
 //! first byte.
 
+use crate::auth::LocalUser;
 use crate::server::certificate::Certificate;
 use nix::sys::socket::{setsockopt, sockopt};
 use std::cell::Cell;
@@ -173,6 +174,15 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
+    pub(crate) fn local_user(&self) -> LocalUser {
+        let socket = match &self.io {
+            Either::Left(plain) => plain,
+            Either::Right(encrypted) => encrypted.get_ref().0,
+        };
+        let ends = socket.peer_addr().ok().zip(socket.local_addr().ok());
+        ends.map(|(client, server)| LocalUser::of(client, server)).unwrap_or_default()
+    }
+
     /// Waits until the client begins to send, and completes the TLS handshake if it sends one. The caller limits the
     /// time.
     ///

@@ -68,6 +68,7 @@ pub(crate) fn serve(api: &Arc<Api>, addr: SocketAddr) -> Result<(Server, SocketA
             .on_connect_ext(|connection: &Connection, data: &mut Extensions| {
                 data.insert(connection.tracker());
                 data.insert(connection.is_encrypted());
+                data.insert(connection.local_user());
             });
         let app = App::new().app_data(web::Data::from(api.clone())).default_service(web::to(serve_request));
         let app = IntoServiceFactory::<_, Request>::into_factory(app).map_err(|error| error.error_response());

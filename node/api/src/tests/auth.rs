@@ -18,7 +18,7 @@ fn route(id: &str) -> &'static Route {
 }
 
 fn direct(address: IpAddr) -> Peer {
-    Peer::of(address, &actix_web::http::header::HeaderMap::new())
+    Peer::of(address, crate::auth::LocalUser(Some(nix::unistd::geteuid())), &actix_web::http::header::HeaderMap::new())
 }
 
 /// Creates a token as the owner of the data directory.

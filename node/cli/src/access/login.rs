@@ -113,10 +113,12 @@ impl Login {
         }
         let name = self.addr[0].host();
         match contexts.contexts.get(&name) {
-            Some(other) if !other.addr.contains(&self.addr[0].to_string()) => Err(Failure::Usage(format!(
-                "the context `{name}` already exists for {}; choose another name with --context",
-                other.addr.join(",")
-            ))),
+            Some(other) if !other.addresses().is_ok_and(|stored| stored.contains(&self.addr[0])) => {
+                Err(Failure::Usage(format!(
+                    "the context `{name}` already exists for {}; choose another name with --context",
+                    other.addr.join(",")
+                )))
+            }
             _ => Ok(name),
         }
     }

@@ -151,7 +151,9 @@ impl Context {
     /// # Errors
     /// If someone has put an invalid one into the file.
     pub(crate) fn addresses(&self) -> Result<Vec<Address>, Failure> {
-        let addresses = self.addr.iter().map(|address| address.parse());
+        // `relais login` stores every HTTPS address with its scheme.
+        let parse = |text: &String| if text.contains("://") { text.parse() } else { format!("http://{text}").parse() };
+        let addresses = self.addr.iter().map(parse);
         addresses.collect::<Result<_, String>>().map_err(|error| damaged(&error))
     }
 

@@ -5,6 +5,7 @@ use crate::ledger::Ledger;
 use crate::ledger::merge::join::join_tokens;
 use crate::ledger::merge::{ChunkBuilder, parse_key};
 use crate::rows::tables;
+use relais_protocol::access::document::{DocumentChange, DocumentKind};
 use relais_protocol::access::token::{SIGN_ON, Token, TokenRole, TokenRow};
 use relais_protocol::cluster::history::Stamp;
 use relais_protocol::cluster::merge::{MergeRow, Merged, TombstoneId};
@@ -13,18 +14,21 @@ use relais_protocol::feature::Feature;
 use relais_protocol::record::{Outcome, Refusal};
 use std::ops::Bound::{Excluded, Unbounded};
 
+/// The document of the cluster's state that keeps it closed without any token.
+const WAS_CLOSED: &str = "was_closed";
+
 impl Ledger {
     /// Returns all tokens that were not revoked.
     pub fn tokens(&self) -> impl Iterator<Item = &Token> {
         self.cluster.tokens.values().map(|row| &row.token)
     }
 
-    /// Returns whether every request needs a token: the cluster has one, or sign-on was ever set up.
+    /// Returns whether every request needs a token: the cluster has ever had one, or sign-on.
     #[must_use]
     pub fn needs_token(&self) -> bool {
         // A node without a replica gets the cluster's state in the form of settings.
-        let has_sign_on = || self.state(SIGN_ON).is_some() || self.setting_row(SIGN_ON).is_some();
-        self.tokens().any(|token| token.role != TokenRole::Join) || has_sign_on()
+        let has_state = |name: &str| self.state(name).is_some() || self.setting_row(name).is_some();
+        self.tokens().any(|token| token.role != TokenRole::Join) || has_state(SIGN_ON) || has_state(WAS_CLOSED)
     }
 
     /// Returns whether a token with this id exists or was revoked.
@@ -60,8 +64,13 @@ impl Ledger {
     }
 
     pub(in crate::ledger) fn revoke_token(&mut self, id: u64) -> Outcome {
+        let is_for_api = self.cluster.tokens.get(&id).is_some_and(|row| row.token.role != TokenRole::Join);
         if !self.remove_token(id) {
             return Outcome::Refused(Refusal::TokenUnknown);
+        }
+        // Any revocation writes this, since the two sides of a split pair could each revoke one of the last two tokens.
+        if is_for_api && self.entry_has(Feature::StaysClosed) && self.state(WAS_CLOSED).is_none() {
+            self.change_document(DocumentChange::put(DocumentKind::State.named(WAS_CLOSED), "true".to_owned(), None));
         }
         self.add_tombstone(TombstoneId::Token(id));
         Outcome::Done

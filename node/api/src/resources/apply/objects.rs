@@ -200,7 +200,7 @@ impl<'a> Planner<'a> {
         let mut names_queues = true;
         let after = definitions::plan(self.api, caller, &id, body.as_bytes(), |stored| {
             names_queues = false;
-            scopes::implied(&self.owner, caller, &id, stored)
+            scopes::implied(&self.api.backend.ledger(), &self.owner, caller, &id, stored)
         })?;
         let ledger = self.api.backend.ledger();
         let stored = ledger.document(&id);

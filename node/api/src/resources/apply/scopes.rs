@@ -5,12 +5,14 @@ use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Caller;
 use crate::queue_access::in_words;
 use crate::resources::definitions::{must_name_limit, queues_if_left_out};
+use relais_core::ledger::Ledger;
 use relais_protocol::access::document::{Document, DocumentId};
 use relais_protocol::queues::queue::QueuePattern;
 use relais_spec::Warning;
 
 /// Leaving the field out never opens a stored definition to all queues.
 pub(super) fn implied(
+    ledger: &Ledger,
     owner: &Owner,
     caller: &Caller,
     id: &DocumentId,
@@ -22,7 +24,7 @@ pub(super) fn implied(
         (_, Some(stored)) if stored.queues.is_empty() || is_team || owner.team().is_some() => Ok(stored.queues.clone()),
         (_, Some(_)) => Err(must_name_limit(id, "queues", "[]")),
         (Owner::Declared(queues) | Owner::Known(queues), None) => Ok(queues.clone()),
-        (Owner::None, None) => Ok(queues_if_left_out(caller, None)),
+        (Owner::None, None) => queues_if_left_out(ledger, caller, id, None),
         (Owner::Ambiguous, None) => {
             let detail = format!(
                 "can't tell which queues may use the {id}, because the project's files don't specify which team owns the \

@@ -60,6 +60,14 @@ pub(crate) async fn change(api: &Api, request: &Request) -> HandlerResult {
         let (_, connection) =
             ledger.document(&id).ok_or_else(|| Problem::invalid_field("/keep_in", missing(&ledger, &id, &[])))?;
         check_store(connection)?;
+        let teams = ledger.team_queues();
+        if !teams.is_empty() && connection.is_visible_to(&teams) {
+            let detail = format!(
+                "teams can use the {id}, so they could read and delete each other's artifacts; restrict the connection to a \
+                 queue that no team uses. Every queue can still keep artifacts there"
+            );
+            return Err(Problem::invalid_field("/keep_in", detail));
+        }
     }
 
     let records: Vec<Record> = keys
