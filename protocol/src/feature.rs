@@ -111,6 +111,8 @@ pub enum Feature {
     SafeSteps,
     /// Revoking the last API token doesn't turn authentication off.
     StaysClosed,
+    /// A grant can have the role `operate`.
+    OperateRole,
 }
 
 impl Feature {
@@ -150,7 +152,9 @@ impl Feature {
             | Self::MissingWork
             | Self::UntrustedWorkers
             | Self::RewordedReasons => 9,
-            Self::ReasonCodes | Self::UndisturbedAttempts | Self::SafeSteps | Self::StaysClosed => 10,
+            Self::ReasonCodes | Self::UndisturbedAttempts | Self::SafeSteps | Self::StaysClosed | Self::OperateRole => {
+                10
+            }
         }
     }
 

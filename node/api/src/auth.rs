@@ -266,9 +266,10 @@ pub(crate) fn authorize(caller: &mut Caller, permission: Permission) -> Result<(
     let required = match permission {
         Permission::Admin => "admin",
         Permission::Submit => "submit or admin",
-        Permission::Run => "run, submit or admin",
+        Permission::Operate => "operate, submit or admin",
+        Permission::Run => "run, operate, submit or admin",
         Permission::Work => "work, submit (for `external` jobs) or admin",
-        _ => "read, run, submit or admin",
+        _ => "read, run, operate, submit or admin",
     };
     let role = caller.role.as_str();
     Err(Problem::new(

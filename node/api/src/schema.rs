@@ -64,9 +64,9 @@ schemas! {
     ClusterMode = one_of("The cluster's mode: a `single` node, a `pair`, a pair with a `witness`, or a `quorum`.", &["single", "pair", "witness", "quorum"]);
     OutputStream = one_of("The output stream.", &["stdout", "stderr"]);
     TokenKind = one_of("`api` for access to this API, `join` for adding a node to the cluster.", &["api", "join"]);
-    TokenRole = one_of("The role of a token.", &["read", "submit", "admin", "run", "work"]);
+    TokenRole = one_of("The role of a token.", &["read", "submit", "admin", "run", "work", "operate"]);
     TokenRoleWanted = one_of("The role of the new token. Using `join` here is the same as setting `kind` to `join`.",
-        &["read", "submit", "admin", "join", "run", "work"]);
+        &["read", "submit", "admin", "join", "run", "work", "operate"]);
     QueuePattern = text("A queue name, or a prefix followed by `*`.",
         "^([a-z0-9][a-z0-9._-]{0,63}\\*?|\\*)$", "etl-*");
     AuditResult = one_of("Whether the request was carried out, or was rejected because the token lacked permission.", &["done", "refused"]);

@@ -18,11 +18,13 @@ pub enum TokenRole {
     Run,
     /// Lease external jobs, and report on them.
     Work,
+    /// As `Run`, and handle alerts, and pause, trigger, retry or restart work that others have defined.
+    Operate,
 }
 
 impl TokenRole {
     /// The roles for the API, the strongest first.
-    pub const OF_API: [Self; 5] = [Self::Admin, Self::Submit, Self::Run, Self::Read, Self::Work];
+    pub const OF_API: [Self; 6] = [Self::Admin, Self::Submit, Self::Operate, Self::Run, Self::Read, Self::Work];
 
     /// Returns the name that the API uses.
     #[must_use]
@@ -34,6 +36,7 @@ impl TokenRole {
             Self::Join => "join",
             Self::Run => "run",
             Self::Work => "work",
+            Self::Operate => "operate",
         }
     }
 

@@ -5,7 +5,7 @@ import { followOtherTabs, requestJson, token } from "./api/client";
 import type { Approval, GrantSpec, Me } from "./api/types";
 
 /** Each role includes those before it. `work` allows nothing that the page does. */
-const ROLES = ["work", "read", "run", "submit", "admin"] as const;
+const ROLES = ["work", "read", "run", "operate", "submit", "admin"] as const;
 type Role = (typeof ROLES)[number];
 const LIMIT_MS = 4_000;
 

@@ -62,6 +62,8 @@ pub(crate) enum Permission {
     Work,
     /// Permission to start and change the runs of workflows.
     Run,
+    /// Permission to handle alerts, and to pause, trigger, retry and restart work without defining any.
+    Operate,
     /// Permission to submit and change jobs.
     Submit,
     /// Admin access.
@@ -73,6 +75,7 @@ impl Permission {
         match role {
             TokenRole::Admin => true,
             TokenRole::Submit => self != Self::Admin,
+            TokenRole::Operate => self <= Self::AnyRole || matches!(self, Self::Run | Self::Operate),
             TokenRole::Run => self <= Self::AnyRole || self == Self::Run,
             TokenRole::Read => self <= Self::AnyRole,
             TokenRole::Work => matches!(self, Self::None | Self::AnyRole | Self::Work),

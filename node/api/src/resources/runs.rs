@@ -198,17 +198,17 @@ pub(crate) async fn cancel(api: &Api, request: &Request) -> HandlerResult {
 
 /// The role `run` is no use for other jobs, so its holder may not take a run for one only because this node lags.
 async fn is_run(api: &Api, request: &Request) -> bool {
-    if !Permission::Submit.is_in(request.caller.role) {
+    if !Permission::Operate.is_in(request.caller.role) {
         return find(api, request).await.is_ok();
     }
     let job = request.object.parse().ok().and_then(|id| api.backend.ledger().job(id));
     job.is_some_and(|job| matches!(job.role(), JobRole::Run(_)))
 }
 
-/// Checks a request about a job that is no run, for which it needs the role `submit` in the job's queue.
-async fn as_submitter(api: &Api, request: &Request) -> Result<Request, Problem> {
+/// Checks a request about a job that is no run, for which it needs a stronger permission in the job's queue.
+async fn narrowed_to(api: &Api, request: &Request, permission: Permission) -> Result<Request, Problem> {
     let mut narrowed = request.clone();
-    auth::authorize(&mut narrowed.caller, Permission::Submit)?;
+    auth::authorize(&mut narrowed.caller, permission)?;
     if narrowed.caller.details.queues != request.caller.details.queues {
         queue_access::check(api, &mut narrowed).await?;
     }
@@ -218,7 +218,7 @@ async fn as_submitter(api: &Api, request: &Request) -> Result<Request, Problem> 
 /// `POST /v1/jobs/{id}:cancel`, for a job that may be a run.
 pub(crate) async fn cancel_job(api: &Api, request: &Request) -> HandlerResult {
     if !is_run(api, request).await {
-        let request = &as_submitter(api, request).await?;
+        let request = &narrowed_to(api, request, Permission::Submit).await?;
         return jobs::cancel(api, request, &request.object).await;
     }
     let (id, index, status) = stop(api, request).await?;
@@ -228,7 +228,7 @@ pub(crate) async fn cancel_job(api: &Api, request: &Request) -> HandlerResult {
 /// `POST /v1/jobs/{id}:retry`, for a job that may be a run.
 pub(crate) async fn retry_job(api: &Api, request: &Request) -> HandlerResult {
     if !is_run(api, request).await {
-        let request = &as_submitter(api, request).await?;
+        let request = &narrowed_to(api, request, Permission::Operate).await?;
         return jobs::retry::one(api, request, &request.object).await;
     }
     let (committed, warnings) = retry::commit_round(api, request).await?;

@@ -188,6 +188,7 @@ pub(crate) async fn create(api: &Api, request: &Request) -> HandlerResult {
     let body: TokenBody = json::read(&request.body)?;
     let caller = &request.caller;
     let grants = rights::limit_grants(caller, grants_of(&body)?)?;
+    grants::check_roles_are_known(api, grants.iter(), "/role")?;
     let role = TokenRole::strongest(&grants).unwrap_or(TokenRole::Join);
     let worker_limits = worker_limits_of(&body, role)?.map(field::WorkerLimits);
     let name = body.name.unwrap_or_default();
@@ -278,7 +279,7 @@ fn grants_of(body: &TokenBody) -> Result<Vec<Grant>, Problem> {
         }
         (None | Some("api"), None, _) => Err(Problem::invalid_field(
             "/role",
-            "is missing; use admin, submit, run, read or work, or create a join token with `\"kind\": \"join\"`",
+            "is missing; use admin, submit, operate, run, read or work, or create a join token with `\"kind\": \"join\"`",
         )),
         (Some(_), ..) => Err(Problem::invalid_field("/kind", "must be `join` or `api`")),
     }

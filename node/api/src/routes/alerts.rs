@@ -24,7 +24,7 @@ pub(crate) fn operations() -> Vec<Operation> {
             .query(&[CONSISTENCY])
             .response(200, Json(schema_of::<AlertView>()), "The alert."),
         operation("POST", "/v1/alerts:dismiss", "dismissAlerts", "Dismiss alerts")
-            .served(Permission::Submit, QueueAccess::Filtered, |api, request| dismiss(api, request).boxed())
+            .served(Permission::Operate, QueueAccess::Filtered, |api, request| dismiss(api, request).boxed())
             .idempotent()
             .details("Dismissing node and backup alerts requires the `admin` role.")
             .request_body(schema_of::<DismissRequest>())
@@ -35,14 +35,14 @@ pub(crate) fn operations() -> Vec<Operation> {
             .query(&[CONSISTENCY])
             .response(200, Json(schema_of::<SilencePage>()), "The active silences."),
         operation("POST", "/v1/silences", "setSilence", "Silence a target's alerts temporarily")
-            .served(Permission::Submit, QueueAccess::Filtered, |api, request| silences::set(api, request).boxed())
+            .served(Permission::Operate, QueueAccess::Filtered, |api, request| silences::set(api, request).boxed())
             .idempotent()
             .details("Replaces any existing silence for the target. Silencing a node requires the `admin` role.")
             .request_body(schema_of::<SilenceRequest>())
             .response(200, Json(schema_of::<SilenceView>()), "The silence.")
             .problems(&[404, 409]),
         operation("POST", "/v1/silences:lift", "liftSilence", "End a silence now")
-            .served(Permission::Submit, QueueAccess::Filtered, |api, request| silences::lift(api, request).boxed())
+            .served(Permission::Operate, QueueAccess::Filtered, |api, request| silences::lift(api, request).boxed())
             .idempotent()
             .request_body(schema_of::<LiftRequest>())
             .no_content("The target is no longer silenced. Messages are sent for any alerts that are still open.")

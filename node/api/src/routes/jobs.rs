@@ -156,7 +156,7 @@ fn changes() -> Vec<Operation> {
             .optional_request_body(schema_of::<CancelBody>())
             .response(200, tally(), "The number of cancelled jobs."),
         operation("POST", "/v1/jobs:retry", "retryJobs", "Retry all jobs that match a filter")
-            .served(Permission::Submit, QueueAccess::Filtered, |api, request| {
+            .served(Permission::Operate, QueueAccess::Filtered, |api, request| {
                 bulk::change(api, request, BulkAction::Retry).boxed()
             })
             .query(&FILTER)

@@ -384,6 +384,7 @@ fn role(permission: Permission) -> &'static str {
         Permission::Metrics | Permission::Read | Permission::AnyRole => "read",
         Permission::Run => "run",
         Permission::Work => "work",
+        Permission::Operate => "operate",
         Permission::Submit => "submit",
         Permission::Admin => "admin",
     }

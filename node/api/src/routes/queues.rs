@@ -158,7 +158,7 @@ fn schedules() -> Vec<Operation> {
             .no_content("The schedule was deleted. Its jobs are kept.")
             .problems(&[409]),
         operation("POST", "/v1/schedules/{name}:trigger", "triggerSchedule", "Trigger a schedule now")
-            .served(Permission::Submit, QueueAccess::Schedule, |api, request| {
+            .served(Permission::Operate, QueueAccess::Schedule, |api, request| {
                 schedules::trigger(api, request, &request.object).boxed()
             })
             .optional_request_body(schema_of::<TriggerBody>())
@@ -170,7 +170,7 @@ fn schedules() -> Vec<Operation> {
             .response_headers(&["Location"])
             .problems(&[409, 422]),
         operation("POST", "/v1/schedules/{name}:pause", "pauseSchedule", "Pause a schedule")
-            .served(Permission::Submit, QueueAccess::Schedule, |api, request| {
+            .served(Permission::Operate, QueueAccess::Schedule, |api, request| {
                 schedules::pause(api, request, &request.object, true).boxed()
             })
             .idempotent()
@@ -178,7 +178,7 @@ fn schedules() -> Vec<Operation> {
             .response(200, schedule(), "The schedule.")
             .problems(&[409]),
         operation("POST", "/v1/schedules/{name}:resume", "resumeSchedule", "Resume a paused schedule")
-            .served(Permission::Submit, QueueAccess::Schedule, |api, request| {
+            .served(Permission::Operate, QueueAccess::Schedule, |api, request| {
                 schedules::pause(api, request, &request.object, false).boxed()
             })
             .idempotent()

@@ -22,9 +22,9 @@ const CHECKED: QueueAccess = QueueAccess::Filtered;
 
 pub(crate) fn operations() -> Vec<Operation> {
     let service = || Json(schema_of::<ServiceView>());
-    let action = |path, id, summary, handler: Handler| {
+    let action = |path, id, summary, permission, handler: Handler| {
         operation("POST", path, id, summary)
-            .served(Permission::Submit, CHECKED, handler)
+            .served(permission, CHECKED, handler)
             .optional_request_body(schema_of::<EmptyBody>())
             .response(200, service(), "The service. The change is applied to its instances shortly afterwards.")
     };
@@ -91,16 +91,21 @@ pub(crate) fn operations() -> Vec<Operation> {
             "/v1/services/{name}:restart",
             "restartService",
             "Restart the instances one at a time",
+            Permission::Operate,
             |api, request| services::change(api, request, Record::ServiceRestarted).boxed(),
         )
         .problems(&[409]),
-        action("/v1/services/{name}:stop", "stopService", "Stop all instances", |api, request| {
+        action("/v1/services/{name}:stop", "stopService", "Stop all instances", Permission::Submit, |api, request| {
             services::change(api, request, |name| Record::SchedulePaused { name, on: true }).boxed()
         })
         .idempotent(),
-        action("/v1/services/{name}:start", "startService", "Start a service that was stopped", |api, request| {
-            services::change(api, request, |name| Record::SchedulePaused { name, on: false }).boxed()
-        })
+        action(
+            "/v1/services/{name}:start",
+            "startService",
+            "Start a service that was stopped",
+            Permission::Submit,
+            |api, request| services::change(api, request, |name| Record::SchedulePaused { name, on: false }).boxed(),
+        )
         .idempotent(),
     ]
 }

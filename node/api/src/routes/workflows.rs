@@ -58,12 +58,12 @@ fn of_workflows() -> Vec<Operation> {
             .served(Permission::Submit, CHECKED, |api, request| workflows::remove(api, request).boxed())
             .no_content("The workflow was deleted. Its runs are kept, and runs that are in progress will continue."),
         operation("POST", "/v1/workflows/{name}:pause", "pauseWorkflow", "Pause a workflow's schedule and webhook")
-            .served(Permission::Submit, CHECKED, |api, request| workflows::pause(api, request, true).boxed())
+            .served(Permission::Operate, CHECKED, |api, request| workflows::pause(api, request, true).boxed())
             .idempotent()
             .optional_request_body(schema_of::<EmptyBody>())
             .response(200, workflow(), "The workflow."),
         operation("POST", "/v1/workflows/{name}:resume", "resumeWorkflow", "Resume a paused workflow")
-            .served(Permission::Submit, CHECKED, |api, request| workflows::pause(api, request, false).boxed())
+            .served(Permission::Operate, CHECKED, |api, request| workflows::pause(api, request, false).boxed())
             .idempotent()
             .optional_request_body(schema_of::<EmptyBody>())
             .response(200, workflow(), "The workflow."),

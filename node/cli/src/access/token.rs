@@ -80,7 +80,7 @@ Examples:
 #[command(group(clap::ArgGroup::new("limitable").args(["role", "worker_only", "ephemeral"]).multiple(true)))]
 struct Create {
     /// Create an API token with this role instead of a join token
-    #[arg(long, value_parser = ["admin", "submit", "run", "read", "work"])]
+    #[arg(long, value_parser = ["admin", "submit", "operate", "run", "read", "work"])]
     role: Option<String>,
     /// A name for the API token, such as its purpose
     #[arg(long, requires = "rights")]

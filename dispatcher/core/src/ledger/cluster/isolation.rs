@@ -80,7 +80,8 @@ fn queues_of<'a>(grants: impl Iterator<Item = &'a Grant>) -> BTreeSet<QueuePatte
 
 fn reaches_nodes(grant: &Grant) -> bool {
     let is_harmless = !grant.kinds.is_empty() && grant.kinds.iter().all(|kind| !JobKind::named(kind).reaches_node());
-    grant.is_queue_admin() || matches!(grant.role, TokenRole::Submit | TokenRole::Run) && !is_harmless
+    grant.is_queue_admin()
+        || matches!(grant.role, TokenRole::Submit | TokenRole::Operate | TokenRole::Run) && !is_harmless
 }
 
 impl Ledger {
@@ -102,7 +103,9 @@ impl Ledger {
         // Among the remembered patterns, a star also stands for tokens without any limit.
         queues.extend(self.isolation.limited_patterns.iter().filter(|pattern| pattern.as_str() != "*").cloned());
 
-        let starts_work = |grant: &&Grant| matches!(grant.role, TokenRole::Admin | TokenRole::Submit | TokenRole::Run);
+        let starts_work = |grant: &&Grant| {
+            matches!(grant.role, TokenRole::Admin | TokenRole::Submit | TokenRole::Operate | TokenRole::Run)
+        };
         for token in self.tokens() {
             queues.extend(token.grants().iter().filter(starts_work).flat_map(|grant| grant.queues.clone()));
         }

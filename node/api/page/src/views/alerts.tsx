@@ -57,7 +57,7 @@ export function Alerts() {
                   {by && `, by ${by}`}
                   {note && `: ${note}`}
                 </span>
-                {may("submit") && (
+                {may("operate") && (
                   <button
                     type="button"
                     aria-label={`End silence for ${inWords(target)}`}

@@ -90,7 +90,7 @@ function Group({ group, onRetry }: { group: FailureGroup; onRetry: () => void })
           </p>
         </details>
       </div>
-      {may("submit", group.queue) && (
+      {may("operate", group.queue) && (
         <button type="button" onClick={onRetry}>
           Retry {count(group.count)}…
         </button>

@@ -296,7 +296,7 @@ function Head({ job, canRetry, retryWarnings }: { job: ExactJob; canRetry: boole
         )}
       </p>
       <div class="buttons">
-        {canRetry && mayChange && (
+        {canRetry && (mayChange || may("operate", job.queue)) && (
           <button type="button" class="primary" onClick={() => retryJob(job, retryWarnings)}>
             Retry
           </button>

@@ -177,12 +177,12 @@ function Row({ row, onChange, onEdit }: { row: Schedule; onChange: () => void; o
           <Ago at={row.next[0]} tick={TICK_MS} />
         </td>
         <td class="acts">
-          {may("submit", row.job.queue) && (
+          {may("operate", row.job.queue) && (
             <button type="button" aria-label={`Run now: ${row.name}`} onClick={() => runNow(row, onChange)}>
               <Play /> Run now
             </button>
           )}
-          {may("submit", row.job.queue) && (
+          {may("operate", row.job.queue) && (
             <button type="button" aria-label={`${verb} ${row.name}`} onClick={() => void toggle()}>
               {row.paused ? <Play /> : <Pause />} {verb}
             </button>

@@ -40,5 +40,9 @@ pub(super) fn may_see(ledger: &Ledger, caller: &Caller, state: &AlertState) -> b
 /// Only the cluster's admin may hide the trouble of the cluster itself.
 pub(super) fn check_role(caller: &Caller, subject: &Subject) -> Result<(), Problem> {
     let is_of_cluster = matches!(subject, Subject::Node(_) | Subject::Majority | Subject::Backup | Subject::Channel(_));
-    if is_of_cluster { queue_access::check_cluster_admin(caller) } else { check_permission(caller, Permission::Submit) }
+    if is_of_cluster {
+        queue_access::check_cluster_admin(caller)
+    } else {
+        check_permission(caller, Permission::Operate)
+    }
 }

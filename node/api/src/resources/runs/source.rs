@@ -2,13 +2,13 @@
 
 use super::{conflict, find};
 use crate::http::problem::{Problem, ProblemKind};
-use crate::http::request::Request;
+use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
+use crate::resources::workflows::redaction::shown_to;
 use crate::{Api, read, schema};
 use relais_protocol::ids::JobId;
 use relais_protocol::jobs::spec::JobSpec;
 use relais_protocol::schedules::schedule::ScheduleName;
-use relais_protocol::workflows::workflow::Version;
 use relais_workflow::Workflow;
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -19,14 +19,17 @@ use utoipa::ToSchema;
 pub(crate) struct WorkflowSource {
     workflow: String,
     version: String,
-    /// The definition, in the same format as a `WorkflowSpec`. Files are listed by path and hash.
+    /// The definition, in the same format as a `WorkflowSpec`. Files are listed by path and hash. Without the `submit`
+    /// role, the values of `env` and `headers` are left out.
     #[schema(value_type = schema::Anything)]
     definition: Box<RawValue>,
 }
 
-fn respond(api: &Api, version: &Version) -> HandlerResult {
+fn respond(api: &Api, caller: &Caller, spec: &JobSpec) -> HandlerResult {
+    let version = spec.role().workflow_run().ok_or_else(|| conflict("this is not a workflow"))?.version;
     let text = Workflow::stored_text(&api.backend.ledger(), version);
-    let definition = text.and_then(|text| serde_json::from_slice::<Box<RawValue>>(&text).ok());
+    let shown = text.and_then(|text| String::from_utf8(text).ok()).map(|text| shown_to(caller, spec, text));
+    let definition = shown.and_then(|text| RawValue::from_string(text).ok());
     let definition = definition.ok_or_else(|| conflict("this version's definition is no longer stored"))?;
     Response::json(&WorkflowSource { workflow: version.workflow.clone(), version: version.name(), definition })
 }
@@ -34,8 +37,7 @@ fn respond(api: &Api, version: &Version) -> HandlerResult {
 /// `GET /v1/runs/{id}/source`.
 pub(crate) async fn of_run(api: &Api, request: &Request) -> HandlerResult {
     let run = find(api, request).await?;
-    let role = run.role().workflow_run().ok_or_else(|| Problem::no_such_job(&request.object))?;
-    respond(api, role.version)
+    respond(api, &request.caller, &run.spec)
 }
 
 /// `GET /v1/workflows/{name}/source`.
@@ -58,7 +60,7 @@ pub(crate) async fn of_workflow(api: &Api, request: &Request) -> HandlerResult {
         let version_in = |spec: &JobSpec| {
             let version = spec.role().workflow_run()?.version;
             let is_wanted = wanted.as_ref().is_none_or(|wanted| *wanted == version.name());
-            (is_wanted && caller.may_use_job(spec)).then(|| version.clone())
+            (is_wanted && caller.may_use_job(spec)).then(|| spec.clone())
         };
 
         let key = ScheduleName::parse(&name).ok()?;
@@ -73,5 +75,9 @@ pub(crate) async fn of_workflow(api: &Api, request: &Request) -> HandlerResult {
     };
 
     let version = read::in_turn(api, search).await?;
-    respond(api, &version.ok_or_else(|| freshness.not_found(Problem::new(ProblemKind::NotFound, missing)))?)
+    respond(
+        api,
+        &request.caller,
+        &version.ok_or_else(|| freshness.not_found(Problem::new(ProblemKind::NotFound, missing)))?,
+    )
 }

@@ -7,6 +7,7 @@ use crate::commit::{commit_all, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
+use crate::resources::tokens::grants::check_roles_are_known;
 use crate::{Api, audit, read};
 use relais_core::ledger::Ledger;
 use relais_protocol::access::token::{SIGN_ON, Token, TokenRole};
@@ -35,6 +36,7 @@ pub(crate) async fn show(api: &Api) -> HandlerResult {
 pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
     let settings: Settings = json::read(&request.body)?;
     let new = settings.check()?;
+    check_roles_are_known(api, new.policy.rules.iter().flat_map(|rule| &rule.grants), "/rules")?;
     read::refresh(api, false).await.require_current()?;
     check_secrets(&api.backend.ledger(), &new.settings)?;
 

@@ -1,8 +1,11 @@
 //! Grants as clients write them and see them.
 
+use crate::Api;
+use crate::commit::check_feature;
 use crate::http::problem::Problem;
 use crate::schema;
 use relais_protocol::access::token::{Grant, TokenRole};
+use relais_protocol::feature::Feature;
 use relais_protocol::queues::queue::QueuePattern;
 use relais_spec::job::is_valid_kind;
 use serde::{Deserialize, Serialize};
@@ -61,7 +64,8 @@ impl GrantSpec {
 
     pub(crate) fn check(&self) -> Result<Grant, Problem> {
         let role = TokenRole::OF_API.into_iter().find(|role| role.as_str() == self.role);
-        let role = role.ok_or_else(|| Problem::invalid_field("/role", "must be admin, submit, run, read or work"))?;
+        let role =
+            role.ok_or_else(|| Problem::invalid_field("/role", "must be admin, submit, operate, run, read or work"))?;
         if !matches!(role, TokenRole::Submit | TokenRole::Work) && self.kinds.is_some() {
             return Err(Problem::invalid_field("/kinds", "only applies to the submit and work roles; remove it"));
         }
@@ -69,6 +73,15 @@ impl GrantSpec {
         let queues = items(self.queues.as_deref(), "/queues", QueuePattern::parse)?;
         Ok(Grant { role, queues, kinds: items(self.kinds.as_deref(), "/kinds", parse_kind)? })
     }
+}
+
+/// Rejects a role that the previous release can't read, until the upgrade is finished.
+pub(crate) fn check_roles_are_known<'a>(
+    api: &Api,
+    mut grants: impl Iterator<Item = &'a Grant>,
+    pointer: &str,
+) -> Result<(), Problem> {
+    check_feature(api, grants.any(|grant| grant.role == TokenRole::Operate).then_some(Feature::OperateRole), pointer)
 }
 
 /// Checks the list of grants at this place of a request.

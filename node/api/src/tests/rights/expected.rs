@@ -15,11 +15,12 @@ pub(super) enum Scope {
 
 /// The role of a request without a token.
 pub(super) const NOBODY: &str = "nobody";
-pub(super) const ANYBODY: &[&str] = &[NOBODY, "work", "read", "run", "submit", "admin"];
-const ALL: &[&str] = &["work", "read", "run", "submit", "admin"];
-const READERS: &[&str] = &["read", "run", "submit", "admin"];
+pub(super) const ANYBODY: &[&str] = &[NOBODY, "work", "read", "run", "operate", "submit", "admin"];
+const ALL: &[&str] = &["work", "read", "run", "operate", "submit", "admin"];
+const READERS: &[&str] = &["read", "run", "operate", "submit", "admin"];
 const WORKERS: &[&str] = &["work", "submit", "admin"];
-const RUNNERS: &[&str] = &["run", "submit", "admin"];
+const RUNNERS: &[&str] = &["run", "operate", "submit", "admin"];
+const OPERATORS: &[&str] = &["operate", "submit", "admin"];
 const SUBMITTERS: &[&str] = &["submit", "admin"];
 const ADMINS: &[&str] = &["admin"];
 
@@ -50,14 +51,19 @@ pub(super) const EXPECTED: &[(&[&str], Scope, &str)] = &[
     (RUNNERS, Scope::Object, "runWorkflow backfillWorkflow approveStep rejectStep cancelRun continueRun previewRetry"),
     (SUBMITTERS, Scope::Filtered, "export"),
     (SUBMITTERS, Scope::Filtered, "findMissingFiles storeFiles readFiles"),
-    (SUBMITTERS, Scope::Filtered, "submitBatch cancelJobs retryJobs deleteJobs dismissAlerts setSilence liftSilence"),
+    (OPERATORS, Scope::Filtered, "retryJobs dismissAlerts setSilence liftSilence"),
+    (
+        OPERATORS,
+        Scope::Object,
+        "retryJob triggerSchedule pauseSchedule resumeSchedule restartService pauseWorkflow resumeWorkflow",
+    ),
+    (SUBMITTERS, Scope::Filtered, "submitBatch cancelJobs deleteJobs"),
     (
         SUBMITTERS,
         Scope::Object,
-        "submitJob cloneJob startJob updateJob deleteJob cancelJob retryJob cancelGroup setSchedule changeSchedule \
-         removeSchedule triggerSchedule pauseSchedule resumeSchedule setService changeService removeService \
-         restartService rollBackService startService stopService setWorkflow removeWorkflow pauseWorkflow \
-         resumeWorkflow tryWorkflow previewTrial markStepsDone apply setCursor resetCursor deleteCursor",
+        "submitJob cloneJob startJob updateJob deleteJob cancelJob cancelGroup setSchedule changeSchedule removeSchedule \
+         setService changeService removeService rollBackService startService stopService setWorkflow removeWorkflow \
+         tryWorkflow previewTrial markStepsDone apply setCursor resetCursor deleteCursor",
     ),
     (
         ADMINS,
@@ -74,5 +80,5 @@ pub(super) const EXPECTED: &[(&[&str], Scope, &str)] = &[
     (ADMINS, Scope::Object, "setQueue changeQueue removeQueue pauseQueue resumeQueue purgeQueue"),
 ];
 
-/// The routes of jobs that the role `run` may use if the job is a run.
+/// The routes of jobs that the roles `run` and `operate` may use if the job is a run.
 pub(super) const FOR_RUNS: [&str; 2] = ["cancelJob", "retryJob"];

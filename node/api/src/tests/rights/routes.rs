@@ -187,8 +187,10 @@ impl World {
 
     /// Returns what is wrong. Those who must change nothing come first, while all objects are still there.
     async fn try_route(&self, route: &Route, roles: &[&str], scope: Scope, role_of_job: &str) -> Vec<String> {
-        let has_role =
-            |role: &str| roles.contains(&role) || role == "run" && role_of_job == "run" && FOR_RUNS.contains(&route.id);
+        let has_role = |role: &str| {
+            roles.contains(&role)
+                || ["run", "operate"].contains(&role) && role_of_job == "run" && FOR_RUNS.contains(&route.id)
+        };
         let reaches = |role: &str, place: Place| match place {
             Place::Everywhere => has_role(role),
             _ if scope == Scope::AllQueues => false,

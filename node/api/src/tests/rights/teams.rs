@@ -95,3 +95,32 @@ async fn a_job_with_a_debounce_key_replaces_one_that_waits_for_its_retry() {
     assert_eq!([&replaced["state"], &replaced["replaced_by"]], [&json!("cancelled"), &new["id"]]);
     ask(&server, "shop", &format!("POST jobs/{old}:retry"), json!({})).await.problem(409);
 }
+
+#[actix_web::test]
+async fn only_those_who_may_replace_a_workflow_see_its_private_values() {
+    let server = TestServer::current(1);
+    let steps = json!({
+        "load": {"run": "./load.sh", "env": {"KEY": "marker-1", "TZ": "UTC"}},
+        "call": {"http": {"url": "http://ann:marker-2@a.test/", "headers": {"X-Key": "marker-3"}}},
+    });
+    send(&server, "PUT", "workflows/w", json!({"defaults": {"env": {"ALL": "marker-4"}}, "steps": steps})).await;
+    let run = send(&server, "POST", "workflows/w:run", json!({})).await;
+    let run = format!("runs/{}", run["id"].as_str().unwrap());
+    decide(&server);
+
+    for (role, sees_values) in [("read", false), ("operate", false), ("submit", true)] {
+        add_token(&server, role, json!([{"role": role}]));
+        let mut seen = String::new();
+        for path in ["workflows", "workflows/w", "workflows/w/source", &run, &format!("{run}/source"), "jobs"] {
+            let response = ask(&server, role, &format!("GET {path}"), Value::Null).await;
+            assert_eq!(response.status, 200, "{path}: {}", response.text);
+            seen += &response.text;
+        }
+        assert!(seen.contains("./load.sh"));
+        assert_eq!(
+            [1, 2, 3, 4].map(|number| seen.contains(&format!("marker-{number}"))),
+            [sees_values; 4],
+            "{role}: {seen}"
+        );
+    }
+}

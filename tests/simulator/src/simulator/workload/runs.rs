@@ -67,11 +67,11 @@ fn any_step(rng: &mut Rng, earlier: &Map<String, Value>) -> Value {
         }
     }
     if rng.chance(10) {
-        return json!({"needs": needs, "approval": {"text": "Go on?"}});
+        return json!({"needs": needs, "approval": {"text": "Go on?"}, "without_approval": true});
     }
     let fails = if rng.chance(30) { BY_CHANCE } else { 0 };
     let script = Script { ms: rng.range(5, 700), fails, sigterm_delay_ms: 5, exit_code: 1 };
-    let mut step = json!({"needs": needs, "run": script.payload()});
+    let mut step = json!({"needs": needs, "run": script.payload(), "without_approval": true});
     // Each attempt has another result, so the two sides of a split decide such a step differently.
     if let Some(name) = needs.keys().find(|name| earlier[*name]["for_each"].is_null()).filter(|_| rng.chance(40)) {
         step["env"] = json!({"SEEN": format!("${{{{ steps.{name}.result | tojson }}}}")});

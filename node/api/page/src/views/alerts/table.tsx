@@ -27,7 +27,7 @@ interface Props {
 }
 
 function mayChange({ queue }: Alert): boolean {
-  return queue ? may("submit", queue) : mayEverywhere("submit");
+  return queue ? may("operate", queue) : mayEverywhere("operate");
 }
 
 /** Names the work within its group. */

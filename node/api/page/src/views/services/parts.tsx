@@ -57,7 +57,7 @@ function LastDeploy({ of }: { of: Service }) {
 }
 
 export function Actions({ of: { name, queue = "default", status }, onChange }: { of: Service; onChange: () => void }) {
-  if (!may("submit", queue)) return null;
+  if (!may("operate", queue)) return null;
 
   const button = (verb: keyof typeof EFFECTS) => {
     const act = async () => {
@@ -79,6 +79,7 @@ export function Actions({ of: { name, queue = "default", status }, onChange }: {
       </button>
     );
   };
+  if (!may("submit", queue)) return status === "stopped" ? null : button("Restart");
   return status === "stopped" ? (
     button("Start")
   ) : (

@@ -64,7 +64,7 @@ export function PauseButton({
   workflow: Workflow;
   onChange: () => void;
 }) {
-  if (!may("submit", ...queues)) return null;
+  if (!may("operate", ...queues)) return null;
 
   const verb = paused ? "Resume" : "Pause";
   const toggle = () =>
