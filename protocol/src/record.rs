@@ -382,8 +382,10 @@ impl Record {
         // There is no wildcard arm, so that a new variant doesn't compile until it is given a feature.
         let of_variant = match self {
             Self::DocumentChanged(change) => change.id.kind.feature(),
+            Self::TokenCreated(token) => token.feature(),
             Self::Merge(merge) => merge.rows.iter().fold(None, |newest, row| match row {
                 MergeRow::Document(row) => Feature::newer(newest, row.id.kind.feature()),
+                MergeRow::Token(row) => Feature::newer(newest, row.token.feature()),
                 _ => newest,
             }),
             Self::Tick
@@ -398,7 +400,6 @@ impl Record {
             | Self::NodeUp { .. }
             | Self::NodeStateChanged { .. }
             | Self::Drain { .. }
-            | Self::TokenCreated(..)
             | Self::TokenRevoked { .. }
             | Self::Setting { .. }
             | Self::Failover(..)

@@ -1,6 +1,7 @@
 //! API tokens.
 
 use crate::cluster::history::Stamp;
+use crate::feature::Feature;
 use crate::fields::{Fields, field, of};
 use crate::queues::queue::QueuePattern;
 use crate::time::UnixMs;
@@ -54,6 +55,12 @@ impl Token {
         if grants != self.grants() {
             self.fields.set(field::Grants(grants));
         }
+    }
+
+    /// Returns what a cluster needs to store its roles.
+    #[must_use]
+    pub fn feature(&self) -> Option<Feature> {
+        self.grants().iter().any(|grant| grant.role == TokenRole::Operate).then_some(Feature::OperateRole)
     }
 
     /// Returns whether it has the role `admin` for the whole cluster.

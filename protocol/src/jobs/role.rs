@@ -3,13 +3,13 @@
 //! Only this module reads and writes those fields. Other code matches on the [`JobRole`], or asks one of its [`rules`].
 //!
 //! ```
-//! fn parameters(spec: &relais_protocol::spec::JobSpec) -> Option<&str> {
+//! fn parameters(spec: &relais_protocol::jobs::spec::JobSpec) -> Option<&str> {
 //!     spec.role().workflow_run()?.params()
 //! }
 //! ```
 //!
 //! ```compile_fail
-//! fn parameters(spec: &relais_protocol::spec::JobSpec) -> Option<&String> {
+//! fn parameters(spec: &relais_protocol::jobs::spec::JobSpec) -> Option<&String> {
 //!     spec.fields.params()
 //! }
 //! ```

@@ -5,7 +5,7 @@ use nix::unistd::{Group, Uid, User, geteuid};
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::AsRawFd;
 
-/// The package's group. A node that runs as root has no group of its own, and shares this one.
+/// The package's group. A node that runs as root has no dedicated group, so it uses this one.
 const PACKAGE_GROUP: &str = "relais";
 
 // The layout of these messages is described in sock_diag(7).

@@ -9,6 +9,7 @@ pub(crate) mod filter;
 pub(crate) mod history;
 pub(crate) mod mark;
 mod order;
+pub(crate) mod redaction;
 mod response;
 pub(crate) mod retry;
 pub(crate) mod retry_many;

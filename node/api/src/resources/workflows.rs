@@ -5,7 +5,6 @@
 pub(crate) mod backfill;
 pub(crate) mod hooks;
 pub(crate) mod links;
-pub(crate) mod redaction;
 pub(crate) mod reloads;
 pub(crate) mod start;
 pub(crate) mod trial;

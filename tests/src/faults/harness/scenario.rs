@@ -74,7 +74,7 @@ impl Scenario {
         scenario
     }
 
-    /// Puts a cluster under load: clients that submit empty jobs to all nodes, and one that submits jobs of a second
+    /// Puts a cluster under load: clients that submit empty jobs to all nodes, and others that submit jobs of a second
     /// which write marks. The number of the former, and the rate of each, are those of a long run.
     #[must_use]
     pub fn with(run: &Run, cluster: Cluster, clients: usize, per_second: f64) -> Self {
@@ -86,7 +86,8 @@ impl Scenario {
         let quick = json!({"kind": "noop", "payload": {}, "retry": {"max_lost": 100}});
         let plans = [
             Plan { clients, per_second, prefix: "quick", spec: quick },
-            Plan { clients: 1, per_second: 4.0, prefix: "marked", spec: marks.spec(1) },
+            // On a busy machine, a single client submits too slowly to keep a job running on every node.
+            Plan { clients: 4, per_second: 1.0, prefix: "marked", spec: marks.spec(1) },
         ];
         let (began, began_unix) = (Instant::now(), cluster.now());
         let load = LoadGenerator::start(&cluster, &plans);

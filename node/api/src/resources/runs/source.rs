@@ -1,10 +1,10 @@
 //! The source of a version: its definition as it is stored. A version is stored while its workflow or a run has it.
 
+use super::redaction::shown_to;
 use super::{conflict, find};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
-use crate::resources::workflows::redaction::shown_to;
 use crate::{Api, read, schema};
 use relais_protocol::ids::JobId;
 use relais_protocol::jobs::spec::JobSpec;

@@ -5,6 +5,7 @@ use crate::Api;
 use crate::backend::Backend;
 use crate::http::request::Caller;
 use crate::resources::definitions::uses::Uses;
+use crate::resources::runs::redaction::shown_to;
 use crate::resources::schedules::view::{RunView, ScheduleView};
 use crate::schema::{self, Id, Time};
 use bytes::Bytes;
@@ -161,7 +162,7 @@ impl WorkflowView {
         lacks.extend(links::lacks(&backend.ledger(), &snapshot.schedule().job));
         let snapshot = snapshot.with_lacks(lacks);
         let (text, schedule) = (String::from_utf8(text).ok()?, snapshot.schedule());
-        let text = super::redaction::shown_to(caller, &schedule.job, text);
+        let text = shown_to(caller, &schedule.job, text);
         let definition = members::of(&text)?;
         let raw = |field: &str| RawValue::from_string((*definition.get(field)?).to_owned()).ok();
         let view = ScheduleView::of(&snapshot, backend.now());

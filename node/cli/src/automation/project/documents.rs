@@ -378,11 +378,9 @@ fn read_file(
     values: &mut Values,
 ) -> Result<(Vec<Document>, Vec<String>), Failure> {
     let (file, nodes) = File::read(path)?;
-    let mut warnings = Vec::new();
-    for (line, detail) in pitfalls::find(&file.text) {
-        warnings.push(format!("{}:{line}: warning: {detail}", path.display()));
-    }
+    pitfalls::check(&path.display().to_string(), &file.text).map_err(Failure::Usage)?;
 
+    let mut warnings = Vec::new();
     let mut documents = Vec::new();
     for (number, node) in nodes.iter().enumerate() {
         let node = numbers::with_items_as_written(node);

@@ -54,9 +54,7 @@ impl Input {
 
         // The first test spares a long JSON file another pass.
         if !text.starts_with(['{', '[']) && Format::of(&text, extension) == Format::Yaml {
-            for (line, detail) in pitfalls::find(&text) {
-                tell!("{name}:{line}: warning: {detail}");
-            }
+            pitfalls::check(&name.to_string(), &text).map_err(Failure::Usage)?;
         }
         Ok(input)
     }

@@ -22,8 +22,13 @@ enum Next {
     Value { is_script: bool },
 }
 
-/// Returns warnings with the numbers of their lines.
-pub(crate) fn find(text: &str) -> Vec<(usize, &'static str)> {
+/// Rejects a file in which YAML would change a value. `name` is the file's.
+pub(crate) fn check(name: &str, text: &str) -> Result<(), String> {
+    find(text).first().map_or(Ok(()), |(line, why)| Err(format!("{name}:{line}: {why}")))
+}
+
+/// Returns the mistakes with the numbers of their lines.
+fn find(text: &str) -> Vec<(usize, &'static str)> {
     let lines: Vec<&str> = text.lines().collect();
     let mut open = Vec::new();
     let mut unused_anchors = BTreeMap::new();
@@ -35,7 +40,8 @@ pub(crate) fn find(text: &str) -> Vec<(usize, &'static str)> {
             Event::Scalar(value, style, anchor, tag) => {
                 let is_script = matches!(open.last(), Some(Next::Value { is_script: true }));
                 let is_plain = style == ScalarStyle::Plain;
-                if tag.is_some_and(|tag| tag.handle.is_empty() && tag.suffix == "!") {
+                // The reader keeps the `!` of a script.
+                if !is_script && tag.is_some_and(|tag| tag.handle.is_empty() && tag.suffix == "!") {
                     found.push((line, TAG));
                 }
                 if is_plain && anchor > 0 {
@@ -109,8 +115,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_yaml_drops_gets_a_warning() {
-        for (text, warning) in [
+    fn what_yaml_drops_is_found() {
+        for (text, why) in [
             ("command: [sh, -c, ! test -e lock]", TAG),
             ("QUERY: &page=2", ANCHOR),
             ("name: ticket #42 of today", COMMENT),
@@ -118,14 +124,15 @@ mod tests {
             ("run:\n  echo testing\n  make test\n", JOINED),
             ("a: [b]\nrun: >\n  echo testing\n  ./check\nc: d", JOINED),
         ] {
-            assert_eq!(find(text).iter().map(|found| found.1).collect::<Vec<_>>(), [warning], "{text}");
+            assert_eq!(find(text).iter().map(|found| found.1).collect::<Vec<_>>(), [why], "{text}");
         }
     }
 
     #[test]
-    fn usual_yaml_gets_none() {
+    fn usual_yaml_passes() {
         for text in [
             "run: '! test -e lock' # why",
+            "run: ! test -e lock",
             "a: &same 1 # one\nb: *same",
             "run: |\n  echo a #b\n  make\n",
             "run: >\n  make\n  --jobs 2 &&\n  make test\n",

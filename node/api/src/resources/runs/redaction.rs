@@ -1,4 +1,4 @@
-//! Hides the same values in a workflow as in a job: those of variables and headers, and the passwords in URLs.
+//! Hides the same values in a workflow as in a job: variables, headers, and the passwords in URLs.
 
 use crate::http::request::Caller;
 use crate::http::route::Permission;
