@@ -92,7 +92,7 @@ pub trait Record: Deref<Target = Input> + Sized {
     }
 }
 
-/// Defines a [`Record`]. Each field has its help text as a doc comment, its type, and its [syntax](crate::written::syntax).
+/// Defines a [`Record`]. Each field has its help text as a doc comment, its type, and its [syntax].
 #[macro_export]
 macro_rules! record {
     ($(#[$about:meta])* $visibility:vis struct $record:ident {

@@ -22,7 +22,7 @@ function definition(repaired) {
   steps.report = { needs: SHOPS.map((shop) => `count_${shop}`), run: "true" };
   steps.check = { needs: ["report"], if: "${{ params.publish }}", approval: { text: "Publish ${{ params.note }}?" } };
   steps.publish = { needs: ["check"], run: "true" };
-  steps.unlock = { needs: { publish: "finished" }, run: "true" };
+  steps.unlock = { needs: { publish: "finished" }, without_approval: true, run: "true" };
   steps.constructor = { needs: { report: "failed" }, run: "true" };
   const params = {
     region: { type: "string", choices: ["eu", "us"], default: "eu" },

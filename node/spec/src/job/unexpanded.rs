@@ -52,16 +52,17 @@ pub fn warnings(
 }
 
 /// Checks the job of a schedule or a service. Returns the errors, and adds warnings where the text may be meant literally:
-/// outside a workflow, only a command can escape it, by using a script.
+/// outside a workflow, there is no way to escape it.
 pub(crate) fn check_definition(job: &mut ValidSpec) -> Vec<FieldError> {
     // A payload that passed its checks can be parsed.
     let payload = Json::parse(&job.spec.payload).unwrap_or_default();
     let kind = job.spec.kind();
     let found = warnings(Some(kind), &payload, Origin::Definition, &str::to_owned);
 
-    // Crontabs often have `PATH=$HOME/bin:…`, which only finds fewer programs.
-    let is_error =
-        |found: &Warning| (kind == JobKind::Copy || kind.runs_program()) && found.pointer != "/payload/env/PATH";
+    // An imported crontab must run as it did under cron, whatever its variables and scripts contain.
+    let is_template_in_command =
+        |found: &Warning| found.pointer.starts_with("/payload/command") && found.detail.starts_with("`{{");
+    let is_error = |found: &Warning| kind == JobKind::Copy || is_template_in_command(found);
     let (errors, doubts): (Vec<_>, Vec<_>) = found.into_iter().partition(is_error);
     job.warnings.extend(doubts);
     errors.into_iter().map(|Warning { pointer, detail }| FieldError { pointer, detail }).collect()

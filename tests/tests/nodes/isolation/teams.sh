@@ -104,8 +104,8 @@ check_copies() {
     [ "$(stat -c %U copied/file)" = backup ] || fail "a copy does not run as the user of its queue"
     refused denied red copy --queue red "$DATA/identity" "$place/copied"
 
-    admin connections set files file "path=$blue_folder"
-    admin connections set base sqlite "path=$blue_folder/empty.db" sql=true
+    admin connections set files file "path=$blue_folder" --queue '*'
+    admin connections set base sqlite "path=$blue_folder/empty.db" sql=true --queue '*'
     refused denied red copy --queue red files: "$place/copied"
     refused denied red_steps 'a: {wait: {file: {connection: files, path: script}, every: 1s, timeout: 2s}}'
     refused 'denied\|open' red_steps 'a: {sql: {connection: base, query: select 1}}'
