@@ -294,7 +294,7 @@ impl Incremental<'_> {
         let chosen_by = if copy.reads_rows { copy.ends.clone() } else { copy.target.table.as_str().into() };
 
         let told_apart = paths_in(&copy.cursor_name().map_or_else(|| copy.ends.clone(), Json::from));
-        // A date bounds the rows of a run, and doesn't choose a set of its own.
+        // A date only bounds a run's rows, so it needs no separate cursor.
         let is_date = |path: &[String]| {
             let param = workflow.params.iter().find(|param| path[0] == "params" && path.get(1) == Some(&param.name));
             param.is_some_and(|param| param.kind == "date")

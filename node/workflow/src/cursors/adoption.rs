@@ -126,7 +126,7 @@ fn has_default_successor(user: &User<'_>, cursor: &Cursor) -> bool {
     cursor.uses.iter().filter(|one| is_same_step(user, one)).filter_map(successor).any(|name| is_default_name(name))
 }
 
-/// Returns whether two default names are those of one step with different values.
+/// Returns whether two default names belong to one step with different values.
 fn are_siblings(one: &str, other: &str) -> bool {
     let [one, other] = [one, other].map(|name| name.split(PART_SEPARATOR).collect::<Vec<_>>());
     one.len() == other.len() && (one.get(1) == other.get(1) || one.get(2..) != other.get(2..))

@@ -8,7 +8,7 @@
 //!   batch_KEY     the rows that it has passed, but that later steps haven't processed yet
 //! ```
 //!
-//! The first cursor with a name has that name as its SLOT, as in 0.8.0. Those of other queues get `NAME@QUEUE`. A default
+//! The first cursor with a name has that name as its SLOT, as in 0.8.0. Cursors in other queues get `NAME@QUEUE`. A default
 //! name is its own SLOT. A label from before 0.10.0 is one, too, and leads to the cursor that has replaced it.
 
 use relais_core::ledger::Ledger;

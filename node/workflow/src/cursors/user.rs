@@ -161,7 +161,7 @@ impl<'a> User<'a> {
             .is_some_and(|stored| self.defined_at.is_some() || stored.job.queues().any(has_queue))
     }
 
-    /// Returns the cursor that earlier versions gave it without a name. A cursor of 0.7.0 has no document of its own yet.
+    /// Returns the cursor that earlier versions gave it without a name. A cursor of 0.7.0 has no separate document yet.
     pub(super) fn labelled(&self, ledger: &Ledger) -> Result<Option<Cursor>, String> {
         let Some(key) = &self.first_key else { return Ok(None) };
         if !self.has_stored_definition(ledger) {

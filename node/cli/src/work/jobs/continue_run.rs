@@ -18,7 +18,7 @@ pub(crate) struct Consent {
 
 /// The outcome of the look before a retry.
 pub(crate) enum Review {
-    /// The id is not that of a run.
+    /// The id doesn't belong to a run.
     NoPreview,
     /// The run may be retried with this request body.
     GoOn(Value),
