@@ -14,6 +14,7 @@ pub(crate) mod job_files;
 pub(crate) mod output;
 pub(crate) mod peers;
 pub(crate) mod piped_input;
+pub(crate) mod shell;
 pub(crate) mod signals;
 pub(crate) mod typed;
 pub(crate) mod unknown_names;

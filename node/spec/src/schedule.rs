@@ -254,8 +254,8 @@ fn job(text: Option<&RawValue>, errors: &mut FieldErrors) -> Option<ValidSpec> {
         return None;
     };
     let checked = job::check_scheduled(text.get().as_bytes());
-    let mut valid = checked.map_err(|error| errors.extend(error.errors_under("/job"))).ok()?;
-    for error in job::unexpanded::check_definition(&mut valid).into_iter().chain(job::doubled_rows(&valid.spec)) {
+    let valid = checked.map_err(|error| errors.extend(error.errors_under("/job"))).ok()?;
+    for error in job::unexpanded::check_definition(&valid.spec).into_iter().chain(job::doubled_rows(&valid.spec)) {
         push(errors, &format!("/job{}", error.pointer), &error.detail);
     }
     if let Some(array) = &valid.array {

@@ -151,7 +151,7 @@ impl RawService<'_> {
         if requires.is_none_or(|requires| requires.get("slots").is_null()) {
             options.requires.slots = 0;
         }
-        let mut placeholders = job::unexpanded::check_definition(&mut valid);
+        let mut placeholders = job::unexpanded::check_definition(&valid.spec);
         if !placeholders.is_empty() {
             placeholders.iter_mut().for_each(|error| error.pointer = pointer_in_service(&error.pointer));
             return Err(SpecError::Fields(Cause::Invalid, placeholders));

@@ -3,11 +3,9 @@
 
 use crate::FieldError;
 use crate::job::raw::{RawRequires, RawRetry, RawSpec};
-use crate::json::Json;
 use crate::warning::Warning;
 use relais_formats::Payload;
 use relais_formats::{Record, RequestFields};
-use relais_protocol::access::document::SecretRef;
 use relais_protocol::jobs::kind::JobKind;
 use relais_protocol::jobs::spec::JobSpec;
 use relais_protocol::size::parse_bytes;
@@ -54,20 +52,15 @@ pub fn doubled_rows(spec: &JobSpec) -> Option<FieldError> {
     is_doubled.then(|| FieldError { pointer: LOOKBACK.to_owned(), detail: detail.to_owned() })
 }
 
-/// A body is sent as it is written, and some APIs have a field `secret` of their own. So this is no error.
+/// An application may forward its users' JSON, and some APIs have a field `secret` of their own. So a single job only gets a
+/// warning.
 fn secret_in_body(raw: &RawSpec<'_>) -> Option<Warning> {
-    fn has_reference(value: Json) -> bool {
-        SecretRef::parse(value.text()).is_some()
-            || value.items().any(has_reference)
-            || value.members().any(|(_, member)| has_reference(member))
-    }
-    let payload = raw.payload?.get();
     if raw.kind()? != JobKind::Http {
         return None;
     }
-    let detail =
-        "contains {\"secret\": …}, which is sent as literal text; secrets can only be used in `headers` and `url`";
-    has_reference(RequestFields::of_text(payload).body.given_json()?).then(|| Warning::new("/payload/body", detail))
+    let body = RequestFields::of_text(raw.payload?.get()).body;
+    let FieldError { pointer, detail } = super::unexpanded::secret_in_body(body.given_json()?)?;
+    Some(Warning { pointer, detail })
 }
 
 /// JavaScript counts in milliseconds.

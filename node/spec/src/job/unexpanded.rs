@@ -3,12 +3,12 @@
 //! The job still succeeds with such text. With `{{ run.date }}` in a path, every night overwrites the same file, and with `$HOME` in
 //! `env`, a backup is deleted along with the job's temporary directory.
 
-use super::ValidSpec;
 use super::code::code_positions;
 use crate::FieldError;
 use crate::json::{Json, escaped};
-use crate::warning::Warning;
+use relais_protocol::access::document::SecretRef;
 use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::spec::JobSpec;
 
 /// The names that an expression of a workflow can start with.
 const EXPRESSION_ROOTS: [&str; 6] = ["run", "params", "steps", "vars", "item", "index"];
@@ -16,7 +16,7 @@ const EXPRESSION_ROOTS: [&str; 6] = ["run", "params", "steps", "vars", "item", "
 const COPY_PLACEHOLDERS: [&str; 5] = ["{date}", "{year}", "{month}", "{day}", "{time}"];
 /// These fields contain code or patterns, in which `$` and braces have other meanings.
 const CODE_FIELDS: [&str; 4] = ["stdin", "query", "include", "exclude"];
-const WARNINGS_MAX: usize = 20;
+const ERRORS_MAX: usize = 20;
 
 /// Where a payload is defined, which decides the right spelling.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,52 +38,68 @@ enum Placeholder<'a> {
     OfCopy(&'static str),
 }
 
-/// Returns a warning for each such string. `without_expressions` removes the parts of a string that will be expanded. The pointers
-/// start with `/payload`.
-pub fn warnings(
+/// Returns an error for each such string. `without_expressions` removes the parts of a string that will be expanded. The
+/// pointers start with `/payload`.
+pub fn errors(
     kind: Option<JobKind>,
     payload: &Json,
     origin: Origin,
     without_expressions: &dyn Fn(&str) -> String,
-) -> Vec<Warning> {
+) -> Vec<FieldError> {
     let mut search = Search { is_copy: kind == Some(JobKind::Copy), origin, without_expressions, found: Vec::new() };
-    search.visit(payload, "/payload", false);
+    // A task's arguments are the application's data. Like code, they may contain templates for other programs.
+    let is_opaque = origin == Origin::Definition && kind == Some(JobKind::External);
+    search.visit(payload, "/payload", is_opaque);
+
+    let body = (kind == Some(JobKind::Http)).then(|| payload.get("body"));
+    search.found.extend(body.and_then(secret_in_body));
     search.found
 }
 
-/// Checks the job of a schedule or a service. Returns the errors, and adds warnings where the text may be meant literally:
-/// outside a workflow, there is no way to escape it.
-pub(crate) fn check_definition(job: &mut ValidSpec) -> Vec<FieldError> {
+/// Checks the job of a schedule or a service.
+pub(crate) fn check_definition(job: &JobSpec) -> Vec<FieldError> {
     // A payload that passed its checks can be parsed.
-    let payload = Json::parse(&job.spec.payload).unwrap_or_default();
-    let kind = job.spec.kind();
-    let found = warnings(Some(kind), &payload, Origin::Definition, &str::to_owned);
+    let payload = Json::parse(&job.payload).unwrap_or_default();
+    errors(Some(job.kind()), &payload, Origin::Definition, &str::to_owned)
+}
 
-    // An imported crontab must run as it did under cron, whatever its variables and scripts contain.
-    let is_template_in_command =
-        |found: &Warning| found.pointer.starts_with("/payload/command") && found.detail.starts_with("`{{");
-    let is_error = |found: &Warning| kind == JobKind::Copy || is_template_in_command(found);
-    let (errors, doubts): (Vec<_>, Vec<_>) = found.into_iter().partition(is_error);
-    job.warnings.extend(doubts);
-    errors.into_iter().map(|Warning { pointer, detail }| FieldError { pointer, detail }).collect()
+/// Returns whether a value in a schedule's `env` would be rejected.
+#[must_use]
+pub fn is_placeholder(value: &str) -> bool {
+    let without_expressions = &str::to_owned;
+    let search = Search { is_copy: false, origin: Origin::Definition, without_expressions, found: Vec::new() };
+    search.find(value, false).is_some()
+}
+
+/// A request's body is sent as it is written.
+pub(super) fn secret_in_body(body: Json) -> Option<FieldError> {
+    fn has_reference(value: Json) -> bool {
+        SecretRef::parse(value.text()).is_some()
+            || value.items().any(has_reference)
+            || value.members().any(|(_, member)| has_reference(member))
+    }
+
+    let detail = "contains {\"secret\": …}, which would be sent as literal text, because secrets only work in `headers` and \
+        `url`. If the server expects this text, write the body as a string";
+    has_reference(body).then(|| FieldError { pointer: "/payload/body".to_owned(), detail: detail.to_owned() })
 }
 
 struct Search<'a> {
     is_copy: bool,
     origin: Origin,
     without_expressions: &'a dyn Fn(&str) -> String,
-    found: Vec<Warning>,
+    found: Vec<FieldError>,
 }
 
 impl Search<'_> {
     fn visit(&mut self, value: &Json, pointer: &str, is_code: bool) {
-        if self.found.len() == WARNINGS_MAX || !value.text().contains(['$', '{']) {
+        if self.found.len() == ERRORS_MAX || !value.text().contains(['$', '{']) {
             return;
         }
         if let Some(text) = value.as_str() {
             let text = (self.without_expressions)(&text);
-            let warning = self.find(&text, is_code).map(|found| Warning::new(pointer, self.explain(&found, is_code)));
-            self.found.extend(warning);
+            let detail = self.find(&text, is_code).map(|found| self.explain(&found, is_code));
+            self.found.extend(detail.map(|detail| FieldError { pointer: pointer.to_owned(), detail }));
         }
 
         let code_arguments = if pointer == "/payload/command" { code_arguments(value) } else { Vec::new() };
@@ -97,7 +113,8 @@ impl Search<'_> {
     }
 
     fn find<'t>(&self, text: &'t str, is_code: bool) -> Option<Placeholder<'t>> {
-        if text.contains("${{") && self.origin == Origin::Definition {
+        let has_expression = !is_code || templates(text).any(is_expression);
+        if self.origin == Origin::Definition && text.contains("${{") && has_expression {
             return Some(Placeholder::Expression);
         }
 
@@ -144,6 +161,9 @@ impl Search<'_> {
 
         let way_out = match self.origin {
             Origin::Step if !is_code => format!(". To keep the text as it is, write `${{{{ '{text}' }}}}`"),
+            Origin::Definition if !is_code => {
+                ". To keep the text as it is, quote it in a script, or use a workflow, which can escape it".to_owned()
+            }
             Origin::Step | Origin::Definition => String::new(),
         };
         format!("`{text}` won't be expanded; {advice}{way_out}")
@@ -192,7 +212,7 @@ mod tests {
     use serde_json::{Value, json};
 
     fn found(kind: JobKind, payload: &Value) -> Vec<String> {
-        let all = warnings(Some(kind), &Json::of(payload), Origin::Definition, &str::to_owned);
+        let all = errors(Some(kind), &Json::of(payload), Origin::Definition, &str::to_owned);
         all.into_iter().map(|warning| format!("{} {}", warning.pointer, warning.detail)).collect()
     }
 
@@ -208,6 +228,8 @@ mod tests {
                 "only workflows support expressions",
             ),
             (JobKind::Copy, json!({"to": {"path": "day-$RELAIS_DATE/"}}), "use `{date}`"),
+            (JobKind::Http, json!({"body": {"key": {"secret": "api"}}}), "/payload/body contains"),
+            (JobKind::External, json!({"args": ["{{ run.date }}"]}), "/payload/args/0"),
             (JobKind::Http, json!({"url": "http://a/{{ day }}"}), "/payload/url `{{ day }}`"),
         ] {
             let warnings = found(kind, &payload);
@@ -228,6 +250,7 @@ mod tests {
                 JobKind::Copy,
                 json!({"from": {"exclude": ["$RECYCLE.BIN"], "range": "$AB$1"}, "to": {"path": "{date}/"}}),
             ),
+            (JobKind::External, json!({"args": ["Dear {{ name }}, you owe $USD 5"]})),
             (JobKind::Http, json!({"url": "http://a/items?$filter=x", "body": {"a": {"b": {}}}})),
         ] {
             assert_eq!(found(kind, &payload), [""; 0], "{payload}");

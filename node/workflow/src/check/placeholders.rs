@@ -4,7 +4,7 @@ use super::fields::ERRORS_MAX;
 use super::other_tools;
 use crate::definition::Step;
 use crate::expression::template::replace_expressions;
-use relais_spec::Warning;
+use relais_spec::FieldError;
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::job::unexpanded::{self, Origin};
 use relais_spec::json::Json;
@@ -14,7 +14,7 @@ pub(super) fn check(steps: &[Step], errors: &mut FieldErrors) {
         if let Some(why) = of_other_tool(&step.written_job().payload) {
             push(errors, &format!("/steps/{}", step.name), &why);
         } else if errors.len() < ERRORS_MAX {
-            of_step(step).iter().for_each(|found| push(errors, &found.pointer, &found.detail));
+            of_step(step).iter().for_each(|found| push(errors, &step.pointer(&found.pointer), &found.detail));
         }
     }
 }
@@ -32,8 +32,6 @@ fn of_other_tool(value: &Json) -> Option<String> {
     in_text.or_else(|| parts.find_map(|part| of_other_tool(&part)))
 }
 
-fn of_step(step: &Step) -> Vec<Warning> {
-    let payload = step.written_job().payload;
-    let found = unexpanded::warnings(step.kind().job_kind(), &payload, Origin::Step, &without_expressions);
-    found.into_iter().map(|warning| Warning::new(&step.pointer(&warning.pointer), warning.detail)).collect()
+fn of_step(step: &Step) -> Vec<FieldError> {
+    unexpanded::errors(step.kind().job_kind(), &step.written_job().payload, Origin::Step, &without_expressions)
 }

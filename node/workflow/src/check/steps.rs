@@ -374,7 +374,7 @@ pub(super) fn warnings(steps: &[Step]) -> Vec<Warning> {
             for (name, value) in field.json().members() {
                 let is_private = PRIVATE_WORDS.iter().any(|word| name.to_uppercase().contains(word));
                 if value.is_string() && is_private && warnings.len() < FINDINGS_MAX {
-                    let detail = "anyone who can read the workflow can see this value; write `{secret: NAME}`";
+                    let detail = "looks like a password; `{secret: NAME}` keeps it out of your files, and masks it in the output";
                     let in_job = member_pointer(&format!("/payload/{}", field.name()), &name);
                     warnings.push(Warning::new(&step.pointer(&in_job), detail));
                 }

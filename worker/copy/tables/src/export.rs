@@ -103,22 +103,23 @@ impl Exporter<'_> {
             }
             None => Default::default(),
         };
+        let snapshot = if self.export.split.is_some() { first.share_snapshot()? } else { None };
+        // Parts with separate snapshots would miss or repeat a row that moves between them.
+        let can_split = snapshot.is_some() || (self.spec.allow_inexact && !is_sqlite);
         let queries = match &self.export.split {
-            Some(_) if is_sqlite => {
-                self.tally.warn("`split` was ignored, because SQLite is always read in a single part");
+            Some((column, parts)) if can_split => selection.split(&mut *first, column, *parts)?,
+            Some(_) => {
+                self.tally
+                    .warn("`split` was ignored, because this database can't share a snapshot between connections");
                 vec![selection.query(None)]
             }
-            Some((column, parts)) => selection.split(&mut *first, column, *parts)?,
             None => vec![selection.query(None)],
         };
         let mut others = Vec::new();
         for _ in 1..queries.len() {
             let mut session = self.login.connect()?;
             session.begin_reading(&self.export.relation)?;
-            match first.share_snapshot()? {
-                Some(statement) => session.execute(&statement)?,
-                None => self.tally.warn("each part was read from a separate snapshot"),
-            }
+            snapshot.iter().try_for_each(|statement| session.execute(statement))?;
             others.push(session);
         }
 
@@ -191,7 +192,9 @@ impl Exporter<'_> {
         let (mut writer, mut number, mut rows) = (self.begin_file(columns, parts)?, 0, 0);
         let finish = |writer: Box<dyn Writer>, number, rows: u64| {
             self.tally.add(rows % TALLY_STEP, 0);
-            writer.warning().into_iter().for_each(|warning| self.tally.warn(warning));
+            if let Some(loss) = writer.loss() {
+                return Err(Error::Fatal(loss.to_owned()));
+            }
             (self.deliver)(PartFile { part, number, file: writer.finish()? })
         };
         let mut write = |row: &Row| {

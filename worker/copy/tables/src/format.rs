@@ -25,7 +25,7 @@ pub(crate) trait Writer {
     /// Returns whether the next row should go into a new file.
     fn is_full(&self) -> bool;
     /// Describes what the file lost of the rows written so far.
-    fn warning(&self) -> Option<&'static str> {
+    fn loss(&self) -> Option<&'static str> {
         None
     }
     fn finish(self: Box<Self>) -> Result<File>;

@@ -266,7 +266,7 @@ impl Loader {
 
         for (column, value) in columns.iter().zip(read.values()) {
             if self.mapping.is_key(column) {
-                guessed_keys::check(column, value.unwrap_or_default(), &self.tally)?;
+                guessed_keys::check(column, value.unwrap_or_default())?;
             }
         }
         Ok(())

@@ -385,12 +385,10 @@ fn read_file(
     for (number, node) in nodes.iter().enumerate() {
         let node = numbers::with_items_as_written(node);
         let node = numbers::with_string_params_as_written(&node);
-        for (pointer, detail) in numbers::warnings(&node) {
-            warnings.push(file.message(number, &pointer, &format!("warning: {detail}")));
-        }
 
         let wrong = |pointer: &str, why: &str| Failure::Usage(file.message(number, pointer, why));
         let located = |(pointer, why): Mistake| wrong(&pointer, &why);
+        numbers::check(&node).map_err(located)?;
         let node = values.put_into(&node).map_err(located)?;
         // A variable can choose the file of SQL, and that file can read further ones.
         let node = sql_files::read_into(&node, path.parent().unwrap_or(path)).map_err(located)?;

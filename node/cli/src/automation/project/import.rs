@@ -9,12 +9,14 @@ use super::crontab::{self, Entry};
 use super::writer;
 use crate::shared::args::ClientOptions;
 use crate::shared::failure::{Failure, one_line};
+use crate::shared::shell::quoted;
 use crate::work::submit::input::yaml;
 use names::Names;
 use nix::unistd::{User, getuid};
 use relais_client::Request;
 use relais_client::types::{Node, Schedule};
 use relais_host::config::NodeName;
+use relais_spec::job::unexpanded::is_placeholder;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -267,6 +269,10 @@ fn time_zone(entry: &Entry, machine: &impl Machine) -> String {
     })
 }
 
+fn is_shell_name(name: &str) -> bool {
+    name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_') && !name.starts_with(|c: char| c.is_ascii_digit())
+}
+
 fn job(entry: &Entry, machine: &impl Machine) -> Result<serde_json::Value, String> {
     let user = machine.user(entry.user.as_deref());
     let (user, home) =
@@ -278,7 +284,14 @@ fn job(entry: &Entry, machine: &impl Machine) -> Result<serde_json::Value, Strin
     env.extend(machine.variables());
     env.extend(entry.variables.clone());
     env.insert("LOGNAME".to_owned(), user.clone());
-    let mut payload = json!({"command": [env["SHELL"], "-c", entry.command], "cwd": env["HOME"], "env": env, "user": user,
+    let (shell, cwd) = (env["SHELL"].clone(), env["HOME"].clone());
+
+    // Cron doesn't expand `$HOME` in a variable. `apply` rejects such a value in `env`, so the script sets it.
+    let literals = env.extract_if(.., |name, value| is_placeholder(value) && is_shell_name(name));
+    let exports: String = literals.map(|(name, value)| format!("export {name}={}; ", quoted(&value))).collect();
+    let script = exports + &entry.command;
+
+    let mut payload = json!({"command": [shell, "-c", script], "cwd": cwd, "env": env, "user": user,
         "umask": "022", "background": "keep"});
     if !entry.input.is_empty() {
         payload["stdin"] = entry.input.as_str().into();

@@ -1,16 +1,14 @@
 //! Values in a document that change when they are read as numbers, such as the version `3.10` or an id of 20 digits.
 //!
-//! An item that is only put into text stays as it is written. Elsewhere a number may be meant, so there is a warning.
+//! An item that is only put into text stays as it is written. Elsewhere a number may be meant, so the author has to choose.
 
 use super::kinds;
+use super::variables::Mistake;
 use crate::work::submit::input::tree::Node;
 use relais_spec::description::{Form, Type};
 use relais_spec::json::escaped;
 use serde_json::Number;
 use std::rc::Rc;
-
-/// A document gets so many of these warnings.
-const WARNINGS_MAX: usize = 20;
 
 /// Returns what an unquoted number becomes, unless that is how it is written.
 fn changed(node: &Node) -> Option<String> {
@@ -95,44 +93,35 @@ fn computes_with_item(node: &Node) -> bool {
     }
 }
 
-/// Returns a pointer and a warning for each number that changes in a field without a fixed type.
-pub(super) fn warnings(document: &Node) -> Vec<(String, String)> {
-    let mut found = Vec::new();
-    add_warnings(document, kinds::type_of(document), &mut Vec::new(), &mut found);
-    found
+/// Rejects a number that changes in a field without a fixed type.
+pub(super) fn check(document: &Node) -> Result<(), Mistake> {
+    check_value(document, kinds::type_of(document), "")
 }
 
-fn add_warnings(node: &Node, described: Option<&Type>, path: &mut Vec<String>, found: &mut Vec<(String, String)>) {
-    if found.len() == WARNINGS_MAX {
-        return;
-    }
+fn check_value(node: &Node, described: Option<&Type>, pointer: &str) -> Result<(), Mistake> {
     if let Some(read) = changed(node)
         && described.is_some_and(|described| matches!(described.form, Form::Json))
     {
         let written = node.as_text();
         let mut detail = format!(
-            "`{written}` is read as the number {read}; write \"{written}\" if you mean a string, or {read} if you mean \
-                the number"
+            "`{written}` would be read as the number {read}; write \"{written}\" if you mean a string, or {read} if you \
+                mean the number"
         );
-        if path.windows(2).any(|keys| keys == ["from", "params"] || keys == ["from", "since"]) {
+        if pointer.contains("/from/params") || pointer.contains("/from/since") {
             detail += ". If you switch to a string, any existing incremental copy will start again from the beginning";
         }
-        found.push((format!("/{}", path.join("/")), detail));
+        return Err((pointer.to_owned(), detail));
     }
 
-    let mut enter = |key: String, value: &Node, described: Option<&Type>| {
-        path.push(key);
-        add_warnings(value, described, path, found);
-        path.pop();
-    };
     match node {
-        Node::List(items) => {
-            items.iter().enumerate().for_each(|(at, item)| enter(at.to_string(), item, described.and_then(Type::item)))
-        }
-        Node::Map(entries) => {
-            entries.iter().for_each(|(key, value)| enter(escaped(key), value, node.type_of(key, described)));
-        }
-        Node::Text(_) | Node::Plain { .. } => {}
+        Node::List(items) => items
+            .iter()
+            .enumerate()
+            .try_for_each(|(at, item)| check_value(item, described.and_then(Type::item), &format!("{pointer}/{at}"))),
+        Node::Map(entries) => entries.iter().try_for_each(|(key, value)| {
+            check_value(value, node.type_of(key, described), &format!("{pointer}/{}", escaped(key)))
+        }),
+        Node::Text(_) | Node::Plain { .. } => Ok(()),
     }
 }
 
@@ -149,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_number_that_would_change_stays_text_or_gets_a_warning() {
+    fn a_number_that_would_change_stays_text_or_is_rejected() {
         let text = "workflow: w\nsteps:
           text: {for_each: [1.20, 7, 12e3], command: [echo, 'go${{ item }}'], requires: {cpu: 0.50}}
           sum: {for_each: [0.50, 1.5], command: [echo, '${{ item * 2 }}']}
@@ -158,7 +147,8 @@ mod tests {
         let json = document.to_json(None).unwrap();
         assert!(json.contains(r#"["1.20",7,"12e3"]"#) && json.contains("[0.50,1.5]"), "{json}");
 
-        let places: Vec<String> = warnings(&document).into_iter().map(|(pointer, _)| pointer).collect();
-        assert_eq!(places, ["/steps/sum/for_each/0", "/steps/call/task/kwargs/account"]);
+        assert_eq!(check(&document).unwrap_err().0, "/steps/sum/for_each/0");
+        let corrected = yaml::read(&text.replace("[0.50, 1.5]", "[0.5, 1.5]")).unwrap();
+        assert_eq!(check(&with_items_as_written(&corrected[0])).unwrap_err().0, "/steps/call/task/kwargs/account");
     }
 }

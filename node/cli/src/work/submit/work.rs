@@ -5,6 +5,7 @@ use super::input::Input;
 use super::spec::JobOptions;
 use crate::alerting::alerts::AlertOptions;
 use crate::shared::failure::{Failure, one_line};
+use crate::shared::shell::quoted;
 use serde_json::Value;
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -212,15 +213,6 @@ fn is_shell_line(text: &str) -> bool {
 fn line_of(before: &[String], after: &[&str]) -> String {
     let words = before.iter().skip(1).map(String::as_str).chain(after.iter().copied());
     words.fold("relais".to_owned(), |line, word| format!("{line} {}", quoted(word)))
-}
-
-/// Returns the word as a shell needs it.
-fn quoted(word: &str) -> String {
-    let is_plain = |c: char| c.is_alphanumeric() || "-_./:=,+@%".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        return word.to_owned();
-    }
-    format!("'{}'", word.replace('\'', r"'\''"))
 }
 
 #[cfg(test)]

@@ -183,7 +183,9 @@ impl Session for Mssql {
         if !has_dates || !dates::may_swap(&mut self.client)? {
             return Ok(export.relation.clone());
         }
-        self.warnings.extend(typed.has_ambiguous_literal.then_some(dates::AMBIGUOUS_LITERAL));
+        if typed.has_ambiguous_literal {
+            return Err(Error::Fatal(dates::AMBIGUOUS_LITERAL.to_owned()));
+        }
         Ok(Relation::Query(typed.text))
     }
 
@@ -229,7 +231,7 @@ impl Session for Mssql {
     fn all_of(&mut self, table: &[String]) -> Result<String> {
         let table = self.quote_table(table);
         let columns = self.ask(|client| catalog::of_table(client, &table))?;
-        self.warnings.extend(catalog::hidden_data(&mut self.client, &table, &columns)?);
+        catalog::reject_hidden_data(&mut self.client, &table, &columns)?;
         Ok(columns.iter().map(Definition::exact_selection).collect::<Vec<_>>().join(", "))
     }
 

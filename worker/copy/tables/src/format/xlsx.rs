@@ -232,8 +232,7 @@ impl Reader for XlsxReader {
     }
 
     fn doubts(&self) -> Vec<&'static str> {
-        let changes_values =
-            |warning: &&str| [TOTALS_LOADED, ONLY_ZEROS, MERGED_CELLS, PADDING_UNKNOWN].contains(warning);
+        let changes_values = |warning: &&str| *warning != TOTALS_LEFT_OUT;
         self.warnings().into_iter().filter(changes_values).collect()
     }
 

@@ -3,7 +3,6 @@
 
 use crate::error::{Error, Result};
 use crate::row::{self, Column, Type};
-use crate::tally::Tally;
 
 /// Gives a column of the key the type text if its guessed type has several spellings for one value.
 pub(super) fn keep_apart(columns: &mut [Column], key: &[String]) -> Result<()> {
@@ -17,7 +16,7 @@ pub(super) fn keep_apart(columns: &mut [Column], key: &[String]) -> Result<()> {
 }
 
 /// Checks a value of the key against the type that was guessed from an earlier file.
-pub(super) fn check(column: &Column, text: &str, tally: &Tally) -> Result<()> {
+pub(super) fn check(column: &Column, text: &str) -> Result<()> {
     if column.kind == Type::Int64 && !text.parse::<i64>().is_ok_and(|number| number.to_string() == text) {
         let problem = "would be stored as a number, so it could overwrite a row whose key is written differently \
             (007 would match 7; use a text column, or set `allow_inexact`)";
@@ -26,10 +25,9 @@ pub(super) fn check(column: &Column, text: &str, tally: &Tally) -> Result<()> {
 
     // A person may have chosen this type, but so did the versions before 0.7.0.
     if column.kind.is_number() && text.contains(['.', ',']) && text.ends_with('0') {
-        tally.warn(
-            "the key column is numeric, so values like 1.1 and 1.10 count as the same key; if they should be distinct, use \
-             a text column",
-        );
+        let problem = "would be stored as a number, so it could overwrite a row whose key is written differently \
+            (1.10 would match 1.1; use a text column, or set `allow_inexact`)";
+        return Err(Error::bad_value(&column.name, text, problem));
     }
     Ok(())
 }

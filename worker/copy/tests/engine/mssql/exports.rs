@@ -52,7 +52,7 @@ fn a_query_that_begins_with_with_is_split_and_continued() {
     let query = "WITH a (id) AS (SELECT id FROM t), b AS (SELECT id FROM a WHERE id <> 3) SELECT id FROM b;";
     let export = || {
         let copy = database.query(query, &folder.end()).set("to.format", "csv").set("from.since.column", "id");
-        copy.set("from.split.column", "id").set("from.split.parts", 2)
+        copy.set("from.split.column", "id").set("from.split.parts", 2).set("to.allow_inexact", true)
     };
 
     // Babelfish can't describe such a query.

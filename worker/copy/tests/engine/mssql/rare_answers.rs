@@ -128,11 +128,15 @@ fn a_date_parameter_is_typed_only_where_the_language_would_swap_it() {
 }
 
 #[test]
-fn an_export_warns_of_a_date_literal_that_the_language_would_swap() {
-    for (format, warns) in [("mdy", false), ("dmy", true)] {
+fn an_export_rejects_a_date_literal_that_the_language_would_swap() {
+    for (format, is_swapped) in [("mdy", false), ("dmy", true)] {
         let query = format!("{QUERY} WHERE day = '{{date}}'");
         let (ended, _) = export(&with_date_format(format), |copy| copy.set("from.query", query));
-        assert_eq!(ended.ok().warning().contains("language"), warns);
+        if is_swapped {
+            ended.fails(2, "language");
+        } else {
+            assert_eq!(ended.ok().warning(), "");
+        }
     }
 }
 
@@ -140,14 +144,17 @@ fn an_export_warns_of_a_date_literal_that_the_language_would_swap() {
 #[ignore = "needs sqlite3"]
 fn parquet_gets_microseconds_in_any_year() {
     const LAST_DAY: u32 = 3_652_058;
-    for (ticks, stored, warns) in [(10, "00:00:00.000001", false), (863_999_999_999, "23:59:59.999999", true)] {
+    for (ticks, stored, is_inexact) in [(10, "00:00:00.000001", false), (863_999_999_999, "23:59:59.999999", true)] {
         let serve = move |request: &Request| {
             if request.contains(QUERY) { timestamp_result(LAST_DAY, ticks) } else { Vec::new() }
         };
         let (database, folder) = (sqlite(), Folder::new());
         let file = folder.end().at("a.parquet");
-        let ended = Copy::new(&mock::start("datetime2", serve), &file).set("from.query", QUERY).run().ok();
-        assert_eq!(ended.warning().contains("microseconds"), warns);
+        let export = || Copy::new(&mock::start("datetime2", serve), &file).set("from.query", QUERY);
+        if is_inexact {
+            export().run().fails(2, "microseconds");
+        }
+        export().set("to.allow_inexact", is_inexact).run().ok();
 
         database.load(&file, "t").set("to.create", true).run().ok();
         assert_eq!(database.sql("SELECT v FROM t"), format!("9999-12-31 {stored}"));

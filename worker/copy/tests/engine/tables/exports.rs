@@ -25,9 +25,12 @@ fn parts_have_each_row_once_and_replace_the_parts_of_the_run_before() {
         let folder = Folder::of(&["part-list.csv"]);
         for (column, parts) in [("id", 5), ("price", 4), ("day", 3), ("seen", 2)] {
             let copy = database.query("SELECT * FROM t -- all\n;", &folder.end()).set("to.format", "csv");
+            let accepts_snapshots = column != "price";
+            let copy = copy.set("to.allow_inexact", accepts_snapshots);
             let ended = copy.set("from.split.column", column).set("from.split.parts", parts).run().ok();
             assert_eq!(ids(&folder), Vec::from_iter(1..=20), "{column}");
-            assert_eq!(folder.names().len(), 1 + if database.end.kind() == "sqlite" { 1 } else { parts }, "{column}");
+            let is_split = database.end.kind() == "postgres" || (accepts_snapshots && database.end.kind() != "sqlite");
+            assert_eq!(folder.names().len(), 1 + if is_split { parts } else { 1 }, "{column}");
             assert_eq!([&ended.result["rows"], &ended.progress["rows"]], [20, 20]);
         }
         database.sql("DELETE FROM t");

@@ -96,7 +96,8 @@ fn keys_that_are_written_differently_stay_apart() {
         load("numbers", "a.csv", "k\n2.0\n").run().fails(2, "key is written differently");
         load("numbers", "a.csv", "k\n2.0\n").set("to.allow_inexact", true).run().ok();
         database.sql("CREATE TABLE chosen (id decimal(5, 2) PRIMARY KEY)");
-        assert!(load("chosen", "a.csv", "k\n2.50\n").run().ok().warning().contains("count as the same key"));
+        load("chosen", "a.csv", "k\n2.50\n").run().fails(2, "1.10 would match 1.1");
+        load("chosen", "a.csv", "k\n2.25\n").run().ok();
     }
 }
 

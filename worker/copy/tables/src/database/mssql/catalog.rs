@@ -78,24 +78,24 @@ pub(super) fn of_table(client: &mut Client, table: &str) -> Result<Vec<Definitio
     of_query(client, &format!("SELECT * FROM {table}"))
 }
 
-/// Returns a warning for each way in which the server may hide data of a table from this user.
-pub(super) fn hidden_data(client: &mut Client, table: &str, columns: &[Definition]) -> Result<Vec<&'static str>> {
-    let mut warnings = Vec::new();
+/// Rejects a table of which the server may hide data from this user. A query exports whatever the user can see.
+pub(super) fn reject_hidden_data(client: &mut Client, table: &str, columns: &[Definition]) -> Result<()> {
     if columns.iter().any(|column| column.is_masked)
         && client.number::<u8>("SELECT HAS_PERMS_BY_NAME(QUOTENAME(DB_NAME()), 'DATABASE', 'UNMASK')")? == 0
     {
-        warnings
-            .push("the table has masked columns, so the export may contain masked values; grant the UNMASK permission");
+        let why = "the table has masked columns, so the export would contain masked values; grant the UNMASK permission, \
+            or export a query if that is intended";
+        return Err(Error::Fatal(why.to_owned()));
     }
 
     let filters = "IF OBJECT_ID('sys.security_predicates') IS NOT NULL \
         SELECT 1 FROM sys.security_predicates f JOIN sys.security_policies p ON p.object_id = f.object_id \
         WHERE f.target_object_id = OBJECT_ID(@P1) AND f.predicate_type = 0 AND p.is_enabled = 1";
     if !client.rows(filters, &[&table])?.is_empty() {
-        warnings
-            .push("row-level security filters this table, so rows may be missing; if that is intended, export a query instead");
+        let why = "row-level security filters this table, so rows may be missing; if that is intended, export a query instead";
+        return Err(Error::Fatal(why.to_owned()));
     }
-    Ok(warnings)
+    Ok(())
 }
 
 pub(super) fn cascades(client: &mut Client, table: &str) -> Result<Vec<String>> {

@@ -24,7 +24,7 @@ const LONG_DIGITS: i32 = 38;
 const DICTIONARY_BYTES: usize = 64 << 10;
 /// About the memory that the footer needs for a column of a row group.
 const FOOTER_BYTES: usize = 1 << 10;
-const DIGIT_DROPPED: &str = "times were truncated to microseconds, because Spark can't read nanoseconds in Parquet; cast the \
+const DIGIT_DROPPED: &str = "times would be truncated to microseconds, because Spark can't read nanoseconds in Parquet; cast the \
     column to text to keep the seventh decimal place, or set `allow_inexact` to accept the loss";
 
 struct ParquetWriter {
@@ -249,7 +249,7 @@ impl Writer for ParquetWriter {
         self.file.bytes_written() as u64 >= FILE_BYTES || footer >= self.memory / 2
     }
 
-    fn warning(&self) -> Option<&'static str> {
+    fn loss(&self) -> Option<&'static str> {
         (!self.allow_inexact && self.buffers.iter().any(|buffer| buffer.has_dropped_digit)).then_some(DIGIT_DROPPED)
     }
 
