@@ -113,6 +113,9 @@ pub enum Feature {
     StaysClosed,
     /// A grant can have the role `operate`.
     OperateRole,
+    /// An external job names its secrets beside its payload. A secret or connection reaches a reserved node only through its
+    /// own labels, a node remembers its join token, and a cluster with teams has no definition without a scope.
+    ClosedAccess,
 }
 
 impl Feature {
@@ -152,9 +155,12 @@ impl Feature {
             | Self::MissingWork
             | Self::UntrustedWorkers
             | Self::RewordedReasons => 9,
-            Self::ReasonCodes | Self::UndisturbedAttempts | Self::SafeSteps | Self::StaysClosed | Self::OperateRole => {
-                10
-            }
+            Self::ReasonCodes
+            | Self::UndisturbedAttempts
+            | Self::SafeSteps
+            | Self::StaysClosed
+            | Self::OperateRole
+            | Self::ClosedAccess => 10,
         }
     }
 

@@ -558,7 +558,7 @@ pub enum Reply {
 pub struct AttemptInput {
     /// The payload with all values in clear; `None` if the stored one has them. For a copy, the task of its engine.
     pub payload: Option<Plaintext>,
-    /// The values of the named secrets in it.
+    /// The values of the job's named secrets. Those of its field `secrets` come first, in the same order.
     pub secrets: Vec<Plaintext>,
     /// The variables whose values go into files.
     pub file_variables: Vec<String>,

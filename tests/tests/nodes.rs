@@ -29,6 +29,7 @@ mod planted;
 mod released;
 mod removal;
 mod rights;
+mod secret_reach;
 mod service_manager;
 mod set_back;
 mod sick;

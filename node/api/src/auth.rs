@@ -186,8 +186,15 @@ pub(crate) async fn identify(api: &Api, peer: Peer, token: Option<&str>, route: 
     if peer.is_proxy {
         api.has_proxy.store(true, Ordering::Relaxed);
     }
-    if permission == Permission::None || (permission == Permission::Metrics && is_local) {
+    if permission == Permission::None {
         return Ok(unnamed());
+    }
+    if permission == Permission::Metrics && is_local {
+        // Metrics name every team's schedules, and a team's jobs are local users too.
+        let has_teams = !api.backend.ledger().team_queues().is_empty();
+        if !has_teams || (token.is_none() && peer.user.is_trusted().await) {
+            return Ok(unnamed());
+        }
     }
     if route.manages_tokens() && token.is_some_and(|token| is_local_access(api, token)) {
         if api.backend.is_worker_only() {

@@ -44,6 +44,7 @@ mod type_schema;
 mod waiters;
 
 pub use resources::apply::offline::check_documents;
+pub use resources::definitions::scoping::keep_definitions_scoped;
 pub use resources::jobs::batch::{parse_job_spec, parse_job_specs};
 pub use resources::jobs::webhook::message as webhook_message;
 pub use resources::nodes::drill::DURATION_MS_MAX as DRILL_MS_MAX;

@@ -1,7 +1,12 @@
 //! Decides whether a job may use the secrets, connections and channels that it names, and limits it to the nodes that may.
 
+mod reserved;
+
+pub use reserved::{check_reach, may_receive};
+
 use crate::error::{Cause, SpecError};
 use crate::job::sql;
+use crate::json::escaped;
 use crate::spelling;
 use relais_core::ledger::Ledger;
 use relais_formats::MessagePayload;
@@ -10,6 +15,7 @@ use relais_formats::{Connection, CopySpec, End, Invalid, Payload, ScanSpec, Serv
 use relais_protocol::access::document::{Document, DocumentId, DocumentKind, check_name};
 use relais_protocol::access::secret::references;
 use relais_protocol::alerts::alert_rule::AlertRule;
+use relais_protocol::feature::Feature;
 use relais_protocol::fields::field;
 use relais_protocol::jobs::kind::JobKind;
 use relais_protocol::jobs::spec::{JobSpec, QueueName};
@@ -27,6 +33,7 @@ pub fn names_any(spec: &JobSpec) -> bool {
     JobKind::meant_by(&spec.kind).names_documents()
         || of_webhook.is_some()
         || spec.fields.alert().is_some()
+        || spec.fields.secrets().is_some()
         || !references(&spec.kind, &spec.payload).is_empty()
         || options.on_complete.as_deref().is_some_and(names_any)
 }
@@ -61,13 +68,20 @@ pub fn secrets_of(stored: &Document) -> Result<BTreeSet<DocumentId>, Invalid> {
     }
 }
 
+/// Returns whether a connection can use its secrets whatever their queues are. No job's code receives them, so the
+/// connection's own scope is enough. Without one, the secrets' queues are all that restricts the connection.
+#[must_use]
+pub fn opens_its_secrets(connection: &Document) -> bool {
+    !connection.queues.is_empty()
+}
+
 /// Returns whether the attempts of a job get a secret, which is then masked in their results.
 #[must_use]
 pub fn gets_secrets(ledger: &Ledger, job: &JobSpec) -> bool {
     let is_free_of_secrets = |id: &DocumentId| {
         ledger.document(id).is_some_and(|(_, stored)| secrets_of(stored).is_ok_and(|secrets| secrets.is_empty()))
     };
-    !references(&job.kind, &job.payload).is_empty() || !documents_in_payload(job).iter().all(is_free_of_secrets)
+    job.secret_names().next().is_some() || !documents_in_payload(job).iter().all(is_free_of_secrets)
 }
 
 /// Checks that a job may use what it names, and adds the labels that its node needs for that.
@@ -125,18 +139,12 @@ impl Access<'_> {
     pub fn check(&self, spec: &mut JobSpec) -> Result<(), SpecError> {
         check_user(self.ledger, spec)?;
 
-        let named = references(&spec.kind, &spec.payload).into_iter();
-        let named: Vec<_> = named.map(|one| (one.pointer(), one.reference.secret)).collect();
-        for (pointer, name) in &named {
-            self.require(spec, &DocumentKind::Secret.named(name), pointer)?;
-        }
-        if !named.is_empty() {
-            spec.options.get_or_insert_default().fields.set(field::NamesSecrets(()));
-        }
+        self.check_secrets(spec)?;
         if let Some(rule) = spec.fields.alert() {
             self.check_alert(rule, &spec.queue)?;
         }
-        self.check_payload(spec)?;
+        let far_connection = self.check_payload(spec)?;
+        self.check_reserved_nodes(spec, far_connection.as_deref())?;
         if let Some(name) = spec.options().notify.as_ref().and_then(|webhook| webhook.fields.secret_name()) {
             self.find(&spec.queue, &DocumentKind::Secret.named(name), "/notify/webhook/secret")?;
         }
@@ -150,6 +158,35 @@ impl Access<'_> {
             }
             result => result.unwrap_or(Ok(())),
         }
+    }
+
+    fn check_secrets(&self, spec: &mut JobSpec) -> Result<(), SpecError> {
+        let is_payload_data = spec.kind() == JobKind::External
+            && spec.options().fields.names_secrets().is_none()
+            && Feature::ClosedAccess.is_in(self.ledger.rules());
+        let mut in_payload = references(&spec.kind, &spec.payload);
+        if is_payload_data {
+            // A worker that was written for 0.9.0 would mistake a reference in `env` for the value.
+            let would_be_replaced = self.ledger.payload_names_secrets(spec);
+            if let Some(placed) = in_payload.iter().find(|placed| placed.field == "env" || would_be_replaced) {
+                let why = "looks like a secret, but an external job's payload is passed on unchanged; name secrets in the \
+                    job's `secrets` field, and upgrade the Python library if you use it";
+                return Err(SpecError::field(Cause::Invalid, placed.pointer(), why));
+            }
+            in_payload.clear();
+        }
+
+        let mut named: Vec<_> = in_payload.into_iter().map(|one| (one.pointer(), one.reference.secret)).collect();
+        if !named.is_empty() {
+            spec.options.get_or_insert_default().fields.set(field::NamesSecrets(()));
+        }
+        let beside_payload = spec.fields.secrets().into_iter().flatten();
+        named.extend(beside_payload.map(|(own, stored)| (format!("/secrets/{}", escaped(own)), stored.clone())));
+
+        for (pointer, name) in &named {
+            self.require(spec, &DocumentKind::Secret.named(name), pointer)?;
+        }
+        Ok(())
     }
 
     /// See [`authorize_alert`], also for the errors.
@@ -182,14 +219,15 @@ impl Access<'_> {
         Self::add_labels(spec, &id, &Document { nodes, ..Document::default() }, "/keep_in")
     }
 
-    fn check_payload(&self, spec: &mut JobSpec) -> Result<(), SpecError> {
+    /// Returns the connection that a second node serves, if the job is such a copy.
+    fn check_payload(&self, spec: &mut JobSpec) -> Result<Option<String>, SpecError> {
         // Unless a node has a handler with the name `sql`, the name means what it usually means.
         let kind = if self.ledger.knows_kind_of(spec) { spec.kind() } else { JobKind::meant_by(&spec.kind) };
         match kind {
             JobKind::Copy | JobKind::FileWait => self.check_copy(spec),
-            JobKind::Sql => self.check_sql(spec),
-            JobKind::Message => self.check_message(spec),
-            JobKind::Exec | JobKind::Http | JobKind::Noop | JobKind::External | JobKind::Custom => Ok(()),
+            JobKind::Sql => self.check_sql(spec).map(|()| None),
+            JobKind::Message => self.check_message(spec).map(|()| None),
+            JobKind::Exec | JobKind::Http | JobKind::Noop | JobKind::External | JobKind::Custom => Ok(None),
         }
     }
 
@@ -199,26 +237,27 @@ impl Access<'_> {
         sql.statements(&connection).map(drop).map_err(invalid)
     }
 
-    fn check_copy(&self, spec: &mut JobSpec) -> Result<(), SpecError> {
-        let copy = match Payload::parse(&spec.payload).map_err(invalid)? {
-            Payload::Test(name) => return self.connection(spec, &name, "/payload/test").map(drop),
+    fn check_copy(&self, spec: &mut JobSpec) -> Result<Option<String>, SpecError> {
+        let checked = match Payload::parse(&spec.payload).map_err(invalid)? {
+            Payload::Test(name) => self.connection(spec, &name, "/payload/test").map(|_| Ok(()))?,
             Payload::Wait(wait) => {
-                let connection = self.connection(spec, &wait.connection, "/payload/wait/connection")?;
-                return WaitSpec::check_connection(&connection).map_err(invalid);
+                WaitSpec::check_connection(&self.connection(spec, &wait.connection, "/payload/wait/connection")?)
             }
             Payload::Scan(scan) => {
-                let connection = self.connection(spec, &scan.connection, "/payload/scan/connection")?;
-                return ScanSpec::check_connection(&connection).map_err(invalid);
+                ScanSpec::check_connection(&self.connection(spec, &scan.connection, "/payload/scan/connection")?)
             }
             Payload::Files(files) => {
                 let pointer = format!("/payload/{}/connection", files.action.name());
-                return files.check_connection(&self.connection(spec, &files.connection, &pointer)?).map_err(invalid);
+                files.check_connection(&self.connection(spec, &files.connection, &pointer)?)
             }
-            Payload::Copy(copy) => copy,
+            Payload::Copy(copy) => return self.check_ends(spec, &copy),
         };
+        checked.map(|()| None).map_err(invalid)
+    }
 
-        self.check_databases_are_seen_together(&copy)?;
-        let far = self.far_end(spec, &copy);
+    fn check_ends(&self, spec: &mut JobSpec, copy: &CopySpec) -> Result<Option<String>, SpecError> {
+        self.check_databases_are_seen_together(copy)?;
+        let far = self.far_end(spec, copy);
         let mut check = |end: &End, pointer| match end.connection() {
             // The job's own node does not need its labels.
             Some(name) if Some(name) == far => {
@@ -227,7 +266,8 @@ impl Access<'_> {
             name => name.map(|name| self.connection(spec, name, pointer)).transpose(),
         };
         let (from, to) = (check(&copy.from, "/payload/from/connection")?, check(&copy.to, "/payload/to/connection")?);
-        copy.check_connections(from.as_ref(), to.as_ref()).map_err(invalid)
+        copy.check_connections(from.as_ref(), to.as_ref()).map_err(invalid)?;
+        Ok(far.map(str::to_owned))
     }
 
     /// Rows between two databases pass through one node. If each has nodes of its own, the copy would wait for ever.
@@ -240,7 +280,7 @@ impl Access<'_> {
 
         let nodes_that_see = |name: &str| {
             let labels = planned_labels(self.ledger, self.planned, name);
-            let nodes = self.ledger.nodes().filter(|row| !row.facts.witness && row.has_labels(&labels));
+            let nodes = self.ledger.nodes().filter(|row| !row.facts.witness && may_receive(self.ledger, row, &labels));
             nodes.map(|row| row.id).collect::<BTreeSet<_>>()
         };
         let (at_source, at_target) = (nodes_that_see(source), nodes_that_see(target));
@@ -262,8 +302,8 @@ impl Access<'_> {
         let is_seen_by_one = |ends: &[&End]| {
             let names = ends.iter().filter_map(|end| end.connection());
             let labels: Vec<_> = names.map(|name| planned_labels(ledger, self.planned, name)).collect();
-            let labels = || labels.iter().flatten().chain(&spec.options().requires.labels);
-            ledger.nodes().any(|row| !row.facts.witness && row.has_labels(labels()))
+            let mut candidates = ledger.nodes().filter(|row| row.has_labels(&spec.options().requires.labels));
+            candidates.any(|row| !row.facts.witness && labels.iter().all(|labels| may_receive(ledger, row, labels)))
         };
         if is_seen_by_one(&[&copy.from, &copy.to]) {
             return None;
@@ -279,8 +319,11 @@ impl Access<'_> {
     fn connection(&self, spec: &mut JobSpec, name: &str, pointer: &str) -> Result<Connection, SpecError> {
         let stored = self.require(spec, &DocumentKind::Connection.named(name), pointer)?;
         let connection = Connection::stored(&stored.text).map_err(invalid)?;
-        for secret in connection.secrets() {
-            self.require(spec, &DocumentKind::Secret.named(secret), pointer)?;
+        for id in connection.secrets().into_iter().map(|secret| DocumentKind::Secret.named(secret)) {
+            match document(self.ledger, self.planned, &id).filter(|_| opens_its_secrets(&stored)) {
+                Some(secret) => Self::add_labels(spec, &id, secret, pointer)?,
+                None => drop(self.require(spec, &id, pointer)?),
+            }
         }
         Ok(connection)
     }
@@ -296,7 +339,7 @@ impl Access<'_> {
         }
         // Nothing here reads the sealed value of a secret. It can be long, and a batch can name it very often.
         let text = if id.kind == DocumentKind::Secret { String::new() } else { definition.text.clone() };
-        Ok(Document { text, queues: Vec::new(), nodes: definition.nodes.clone() })
+        Ok(Document { text, queues: definition.queues.clone(), nodes: definition.nodes.clone() })
     }
 
     /// Like [`Access::find`], and adds the labels of the definition to those that the job requires.
@@ -357,10 +400,14 @@ fn document<'a>(ledger: &'a Ledger, planned: &'a Planned, id: &DocumentId) -> Op
 }
 
 fn planned_labels(ledger: &Ledger, planned: &Planned, connection: &str) -> BTreeMap<String, String> {
-    let find = |id: DocumentId| document(ledger, planned, &id);
-    let stored = find(DocumentKind::Connection.named(connection));
-    let parsed = stored.and_then(|stored| Connection::stored(&stored.text).ok());
-    let secrets = parsed.iter().flat_map(Connection::secrets).filter_map(|name| find(DocumentKind::Secret.named(name)));
+    labels_among(ledger, planned, &DocumentKind::Connection.named(connection))
+}
+
+/// Returns the labels of a definition, together with those of its secrets.
+fn labels_among(ledger: &Ledger, planned: &Planned, id: &DocumentId) -> BTreeMap<String, String> {
+    let stored = document(ledger, planned, id);
+    let settings = stored.filter(|_| id.kind != DocumentKind::Secret);
+    let secrets = settings.into_iter().flat_map(secrets_of).flatten().filter_map(|id| document(ledger, planned, &id));
     stored.into_iter().chain(secrets).flat_map(|definition| definition.nodes.clone()).collect()
 }
 

@@ -29,6 +29,7 @@ use crate::fields::{FieldErrors, push};
 use crate::json::Outline;
 use crate::warning::Warning;
 use relais_formats::{CommandFields, ProgramFields, Record};
+use relais_protocol::access::secret;
 use relais_protocol::codec;
 use relais_protocol::fields::field;
 use relais_protocol::jobs::kind::JobKind;
@@ -255,7 +256,8 @@ fn check_payload(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option<String> 
         return None;
     }
     let mut value = outline.map(|outline| outline.tree).unwrap_or_default();
-    for named in relais_protocol::access::secret::references(kind.name(), text) {
+    let references = if kind == JobKind::External { Vec::new() } else { secret::references(kind.name(), text) };
+    for named in references {
         let pointer = named.pointer();
         if named.reference.file && !(kind.runs_program() && named.field == "env") {
             push(errors, &format!("{pointer}/file"), "is only valid in the `env` of an `exec` job; remove it");

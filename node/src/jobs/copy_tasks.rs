@@ -22,7 +22,7 @@ use relais_protocol::jobs::spec::Origin;
 use relais_protocol::message::AttemptInput;
 use relais_protocol::record::Record;
 use relais_protocol::time::UnixMs;
-use relais_spec::access::labels_for;
+use relais_spec::access::{labels_for, may_receive};
 use relais_worker::executor::InputError;
 use relais_workflow::run::receipts;
 use relais_workflow::{Versions, cursors, own_files, read_files};
@@ -77,7 +77,7 @@ fn far_end(ledger: &Ledger, job: &Job, payload: &Payload, node: NodeId) -> Optio
     let unseen = |end: &End| {
         let connection = end.connection().filter(|_| copy.may_be_far(end))?.to_owned();
         let nodes = labels_for(ledger, &connection);
-        (!row.has_labels(&nodes)).then_some(FarEnd { connection, nodes, queue: job.spec.queue.to_string() })
+        (!may_receive(ledger, row, &nodes)).then_some(FarEnd { connection, nodes, queue: job.spec.queue.to_string() })
     };
     unseen(&copy.from).xor(unseen(&copy.to))
 }

@@ -15,7 +15,7 @@ use crate::jobs::{file_wait, message, sql};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use relais_protocol::access::secret::{Plaintext, SealedFor, references};
+use relais_protocol::access::secret::{Plaintext, SealedFor};
 use relais_protocol::fields::field;
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::jobs::kind::JobKind;
@@ -203,7 +203,7 @@ impl JobInputs {
             JobKind::Sql => sql::input(&self.node, &mut access).await?,
             JobKind::Message => message::input(&self.node, &mut access).await?,
             JobKind::Exec | JobKind::Http | JobKind::Noop | JobKind::External | JobKind::Custom => {
-                let names_secrets = !references(&job.spec.kind, &job.spec.payload).is_empty();
+                let names_secrets = self.node.ledger.read().names_secrets(&job.spec);
                 if job.spec.fields.sealed().is_some() || names_secrets {
                     access.open().await?
                 } else {

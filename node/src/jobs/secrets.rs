@@ -17,7 +17,7 @@ use relais_protocol::jobs::webhook::Webhook;
 use relais_protocol::message::AttemptInput;
 use relais_protocol::record::Record;
 use relais_protocol::time::Mono;
-use relais_spec::access::{Hints, not_open};
+use relais_spec::access::{Hints, check_reach, not_open, opens_its_secrets};
 use relais_worker::executor::InputError;
 use relais_worker::mask::Masks;
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,8 +85,8 @@ impl Secrets {
     /// Returns the current values of the secrets that a job names.
     pub(crate) async fn values_of(&self, job: &Job) -> Result<Vec<Plaintext>, String> {
         let (mut access, mut values) = (self.access(job, None), Vec::new());
-        let names: BTreeSet<String> =
-            references(&job.spec.kind, &job.spec.payload).into_iter().map(|one| one.reference.secret).collect();
+        let in_payload = references(&job.spec.kind, &job.spec.payload).into_iter().map(|one| one.reference.secret);
+        let names: BTreeSet<String> = job.spec.secret_names().chain(in_payload).collect();
         for name in names {
             match access.secret(&name).await {
                 Ok(value) => values.push(value),
@@ -127,7 +127,15 @@ impl Access<'_> {
     /// Returns a document and its version, if the job may use it.
     pub(crate) fn document(&mut self, id: DocumentId) -> Result<(Document, u64), InputError> {
         let job = self.job;
+        self.check_reach(&id)?;
         self.document_for(id, Some(&job.spec.queue))
+    }
+
+    /// The secrets of a connection or a channel need no check of their own: they go wherever it goes.
+    fn check_reach(&self, id: &DocumentId) -> Result<(), InputError> {
+        let ledger = self.secrets.node.ledger.read();
+        let receiver = self.node.and_then(|node| ledger.node(node)).filter(|_| ledger.document(id).is_some());
+        receiver.map_or(Ok(()), |row| check_reach(&ledger, row, id).map_err(InputError::Refused))
     }
 
     /// Without a queue, only the node must be allowed to have it.
@@ -157,6 +165,7 @@ impl Access<'_> {
     /// Returns the value of a secret, if the job may use it.
     pub(crate) async fn secret(&mut self, name: &str) -> Result<Plaintext, InputError> {
         let job = self.job;
+        self.check_reach(&DocumentKind::Secret.named(name))?;
         self.secret_for(name, Some(&job.spec.queue)).await
     }
 
@@ -178,7 +187,10 @@ impl Access<'_> {
     }
 
     async fn connection_for(&mut self, name: &str, queue: Option<&QueueName>) -> Result<TestTask, InputError> {
-        let (stored, _) = self.document_for(DocumentKind::Connection.named(name), queue)?;
+        let id = DocumentKind::Connection.named(name);
+        self.check_reach(&id)?;
+        let (stored, _) = self.document_for(id, queue)?;
+        let queue = queue.filter(|_| !opens_its_secrets(&stored));
         let (connection, parsed) = read_connection(&stored.text)?;
 
         let mut secrets = BTreeMap::new();
@@ -209,7 +221,12 @@ impl Access<'_> {
             payload = with_opened(&payload, &values).ok_or_else(damaged)?;
         }
         let (mut input, mut values, mut bytes) = (AttemptInput::default(), Vec::new(), 0);
-        let names_secrets = self.secrets.node.ledger.read().names_secrets(&self.job.spec);
+        let job = self.job;
+        for name in job.spec.fields.secrets().into_iter().flat_map(BTreeMap::values) {
+            input.secrets.push(self.secret(name).await?);
+        }
+
+        let names_secrets = self.secrets.node.ledger.read().payload_names_secrets(&job.spec);
         for placed in references(&self.job.spec.kind, &payload).into_iter().filter(|_| names_secrets) {
             let value = self.secret(&placed.reference.secret).await?;
             let json = serde_json::Value::from(placed.reference.prefix + &value.0).to_string();

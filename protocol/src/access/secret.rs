@@ -134,6 +134,21 @@ impl Webhook {
 }
 
 impl JobSpec {
+    /// Returns the references in its payload. An external job's payload is its application's data, unless a workflow's
+    /// author wrote the references or an earlier version accepted them.
+    #[must_use]
+    pub fn payload_references(&self) -> Vec<PlacedRef<'_>> {
+        let is_opaque = self.kind() == JobKind::External && self.options().fields.names_secrets().is_none();
+        if is_opaque { Vec::new() } else { references(&self.kind, &self.payload) }
+    }
+
+    /// Returns the names of the secrets that its attempts receive.
+    pub fn secret_names(&self) -> impl Iterator<Item = String> + use<> {
+        let beside_payload = self.fields.secrets().into_iter().flat_map(|secrets| secrets.values().cloned());
+        let in_payload = self.payload_references().into_iter().map(|placed| placed.reference.secret);
+        beside_payload.chain(in_payload).collect::<Vec<_>>().into_iter()
+    }
+
     /// Calls `seal` for each private text of this job and of its `on_complete` job. If it returns a sealed text, that
     /// takes the place of the private one.
     pub fn seal(&mut self, seal: &mut impl FnMut(Plaintext) -> Option<String>) {

@@ -353,4 +353,10 @@ fields! {
     pub StopTimeout(u64) as stop_timeout, since UndisturbedAttempts, of [NodeFacts];
     /// Of a queued job and its class: a stopping node might have to kill it, so it waits for a node that stays.
     pub NeedsStayingNode(()) as needs_staying_node, since UndisturbedAttempts, of [Requires], hidden in [JobSpec];
+    /// Of an external job: the stored secret for each name under which its worker receives a value.
+    pub Secrets(BTreeMap<String, String>) as secrets, since ClosedAccess, of [JobSpec];
+    /// Of a job's requirements: it uses a secret, connection or channel that no reserved node may receive.
+    pub Unreserved(()) as unreserved, since ClosedAccess, of [Requires];
+    /// Of a node: the id of the token that admitted it.
+    pub JoinToken(u64) as join_token, since ClosedAccess, of [NodeRow];
 }

@@ -23,7 +23,12 @@ impl WorkerLimits {
     }
 
     /// Returns whether the node may run work that requires the labels with these keys, provided that it has them.
-    pub fn allows_labels<'a>(&self, mut keys: impl Iterator<Item = &'a String>) -> bool {
-        !self.is_reserved || keys.any(|key| !key.starts_with(BUILT_IN_LABEL_PREFIX))
+    pub fn allows_labels<'a>(&self, keys: impl Iterator<Item = &'a String>) -> bool {
+        !self.is_reserved || names_nodes(keys)
     }
+}
+
+/// Returns whether labels with these keys can select a reserved node.
+pub fn names_nodes<'a>(mut keys: impl Iterator<Item = &'a String>) -> bool {
+    keys.any(|key| !key.starts_with(BUILT_IN_LABEL_PREFIX))
 }

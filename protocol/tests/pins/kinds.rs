@@ -36,16 +36,19 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
          instance healthy_at basis healthy_for proven marks mark sql links started_by wait_for timeout timed_out descendants \
          latest share debounce continued_by receipts distinct_items needs_every_node left_out_nodes ephemeral_nodes \
          remaining_nodes last_success_time turn_since trial in_trial granted_links unique_in_queue due_for late_steps \
-         held_for_peer followed needs_staying_node",
+         held_for_peer followed needs_staying_node secrets",
     ),
     ("NodeFacts", "units images unhealthy unfit starts_exclusive_work stop_timeout"),
     (
         "NodeRow",
-        "deadline worker_only failure_streaks ephemeral unheard probations draining_since worker_limits joined_labels",
+        "deadline worker_only failure_streaks ephemeral unheard probations draining_since worker_limits joined_labels join_token",
     ),
     ("QueueConfig", "alert project deleted per_share user trusted service_slots ceiling"),
     ("QueueRow", "set_at paused_by_queue_admin"),
-    ("Requires", "resources image task container confined failed_on excluded_nodes closed_nodes needs_staying_node"),
+    (
+        "Requires",
+        "resources image task container confined failed_on excluded_nodes closed_nodes needs_staying_node unreserved",
+    ),
     ("Retry", "from_start"),
     (
         "Schedule",

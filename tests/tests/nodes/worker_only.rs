@@ -10,7 +10,12 @@ const EXIT_LIMIT: Duration = Duration::from_secs(60);
 
 /// Returns a node that will join with a token for worker-only nodes, and has no flag yet.
 fn plan_with_limited_token(cluster: &Cluster) -> Node {
-    let token = cluster.retry_until_accepted("POST", "/v1/tokens", &json!({"kind": "join", "worker_only": true}));
+    let create = |body| cluster.retry_until_accepted("POST", "/v1/tokens", &body);
+    let mut token = create(json!({"kind": "join", "worker_only": true}));
+    // Older releases don't know this field.
+    if token["reserved"] == true {
+        token = create(json!({"kind": "join", "worker_only": true, "reserved": false}));
+    }
     assert_eq!(token["worker_only"], true);
 
     let text = |field: &str| token[field].as_str().expect("a text").to_owned();

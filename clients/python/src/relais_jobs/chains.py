@@ -206,7 +206,11 @@ class SubmittedChain(Job[Any]):
 def _has_secrets(work: Handle[Any]) -> bool:
     # All jobs of a group have the same payload.
     job: Handle[Any] = work.jobs()[0] if isinstance(work, Group) else work
-    payload = job.info()["payload"]
+    info = job.info()
+    if info.get("secrets"):
+        return True
+
+    payload = info["payload"]
     if not isinstance(payload, dict):
         return False
 

@@ -47,7 +47,8 @@ def order_of(job: Json) -> Json:
         "task": job["requires"]["task"],
         "args": [job["array"]["input"]] if payload.get("map") and job.get("array") else payload.get("args", []),
         "kwargs": payload.get("kwargs", {}),
-        "secrets": payload.get("env", {}),
+        # A task that 0.9.0 queued has its secrets in the payload.
+        "secrets": job.get("secrets") or payload.get("env", {}),
         "unknown": sorted(payload.keys() - {"args", "kwargs", "env", "map", "input"}),
         "input": payload.get("input"),
         "parents": [parent["id"] for parent in job.get("depends_on") or []] if "input" in payload else [],

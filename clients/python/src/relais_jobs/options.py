@@ -118,7 +118,7 @@ def _fields_of(name: str, value: Any, given: Json) -> Json:
         case "depends_on":
             return {name: [{"id": parent if isinstance(parent, str) else parent.id} for parent in value]}
         case "secrets":
-            return {"payload": {"env": {own: {"secret": stored} for own, stored in value.items()}}}
+            return {name: dict(value)}
     return {name: value}
 
 

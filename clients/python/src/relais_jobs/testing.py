@@ -136,7 +136,7 @@ class _LocalCluster:
 
     def attempt(self, job: Json, order: Json) -> execution.End:
         output = io.StringIO()
-        order["secrets"] = {name: self.secrets[stored["secret"]] for name, stored in order["secrets"].items()}
+        order["secrets"] = {name: self.secrets[stored] for name, stored in order["secrets"].items()}
         task, current = self.app.tasks[order["task"]], CurrentJob(order, job.__setitem__, lambda: False)
         with contextlib.redirect_stdout(output), contextlib.redirect_stderr(output):
             if isinstance(task, CoroutineTask):

@@ -4,6 +4,7 @@ pub(crate) mod channels;
 pub(crate) mod connections;
 mod exposure;
 pub(crate) mod rights;
+pub(crate) mod scoping;
 pub(crate) mod secrets;
 pub(crate) mod uses;
 
@@ -14,7 +15,7 @@ use crate::http::response::{HandlerResult, Response};
 use crate::schema::{self, Id, Time};
 use crate::{Api, audit, premises, queue_access, read};
 use actix_web::http::StatusCode;
-use exposure::{open_in_team_project, open_store};
+use exposure::open_store;
 use relais_core::ledger::Ledger;
 use relais_protocol::access::document::{
     DOCUMENTS_MAX, Document, DocumentChange, DocumentId, DocumentKind, DocumentRow, check_name,
@@ -102,41 +103,11 @@ impl SettingsView {
         let definition = DefinitionView {
             used_by: users.visible_to(ledger, caller, &row.id),
             lacks: uses::lacks_of_settings(ledger, stored),
-            warnings: open_secrets(ledger, caller, &row.id, stored)
-                .into_iter()
-                .chain(open_store(ledger, caller, &row.id, stored))
-                .chain(
-                    row.fields
-                        .project()
-                        .and_then(|project| open_in_team_project(ledger, caller, &row.id, project, stored)),
-                )
-                .collect(),
+            warnings: Vec::from_iter(open_store(ledger, caller, &row.id, stored)),
             ..DefinitionView::of(found, caller)
         };
         Self { definition, settings }
     }
-}
-
-/// Warns if a connection or a channel is limited to queues while its password is not. Any job can then ask for that by name.
-pub(crate) fn open_secrets(ledger: &Ledger, caller: &Caller, id: &DocumentId, definition: &Document) -> Vec<Warning> {
-    if definition.queues.is_empty() || !covers(&caller.details.queues, &definition.queues) {
-        return Vec::new();
-    }
-
-    // A shell would take a star for a pattern of files.
-    let flag = |queue: &QueuePattern| match queue.queue() {
-        Some(name) => format!("--queue {name}"),
-        None => format!("--queue '{}'", queue.as_str()),
-    };
-    let flags = definition.queues.iter().map(flag).collect::<Vec<_>>().join(" ");
-    let warning = |secret: DocumentId| {
-        let command = format!("relais secrets limit {} {flags}", secret.name);
-        let cause = format!("the {id} is restricted to certain queues, but jobs in any queue can read its {secret}");
-        Warning::new("/queues", format!("{cause}. Run `{command}`"))
-    };
-
-    let is_open = |secret: &DocumentId| ledger.document(secret).is_some_and(|(_, secret)| secret.queues.is_empty());
-    uses::secrets_of(definition).into_iter().filter(is_open).map(warning).collect()
 }
 
 /// Returns the definitions of a kind that the caller's queues may use.
@@ -262,9 +233,10 @@ pub(crate) fn plan(
         connections::fill_in_time_zone(api, &mut raw, before.as_ref())?;
     }
 
-    if raw.queues.is_none() {
-        raw.queues = Some(implied_queues(before.as_ref())?);
-    }
+    raw.queues = Some(match raw.queues {
+        Some(queues) => chosen_queues(&api.backend.ledger(), queues),
+        None => implied_queues(before.as_ref())?,
+    });
     if nodes.is_none() && before.is_some_and(|before| !before.nodes.is_empty()) {
         return Err(must_name_limit(id, "nodes", "{}"));
     }
@@ -302,6 +274,12 @@ pub(crate) fn shown(document: &Document) -> Value {
     fields.extend((!document.queues.is_empty()).then(|| ("queues".to_owned(), serde_json::json!(document.queues))));
     fields.extend((!document.nodes.is_empty()).then(|| ("nodes".to_owned(), serde_json::json!(document.nodes))));
     fields.into()
+}
+
+/// In a cluster with teams, an empty list would later be mistaken for a missing scope, and [narrowed](scoping).
+fn chosen_queues(ledger: &Ledger, queues: Vec<QueuePattern>) -> Vec<QueuePattern> {
+    let is_shared = queues.is_empty() && !ledger.team_queues().is_empty();
+    if is_shared { Vec::from_iter(QueuePattern::parse("*")) } else { queues }
 }
 
 /// A new password or address must not open a definition to everybody. A new one gets the queues of its admin.
@@ -380,7 +358,7 @@ impl<'a> Change<'a> {
         nodes: Option<Labels>,
     ) -> Result<(StatusCode, DefinitionView), Problem> {
         let queues = match queues {
-            Some(queues) => queues,
+            Some(queues) => chosen_queues(&api.backend.ledger(), queues),
             None => queues_if_left_out(&api.backend.ledger(), self.caller, &self.id, self.before.as_ref())?,
         };
         let nodes = nodes.or_else(|| Some(self.before.as_ref()?.nodes.clone())).unwrap_or_default();
@@ -396,8 +374,7 @@ impl<'a> Change<'a> {
 
         let Self { caller, id, version, before } = self;
         let ledger = api.backend.ledger();
-        let mut warnings = open_secrets(&ledger, caller, &id, &content);
-        warnings.extend(open_store(&ledger, caller, &id, &content));
+        let warnings = Vec::from_iter(open_store(&ledger, caller, &id, &content));
         let row = DocumentRow {
             last_use: ledger.document(&id).and_then(|(row, _)| row.last_use),
             id,

@@ -11,6 +11,7 @@ use crate::commit::{commit, commit_and_wait};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
+use crate::resources::definitions::scoping;
 use crate::resources::isolation::warning_for_token;
 use crate::schema::{self, Time};
 use crate::{Api, audit, read};
@@ -38,6 +39,9 @@ const NO_ADMIN_TOKEN: &str = ". There is no admin token yet; create one with `re
 /// The warning for a join token that admits worker-only nodes without limits to a cluster without API tokens.
 const OPEN_TO_WORKERS: &str = "the cluster has no API token yet, so anyone with a shell on the new worker can run jobs on \
     any node; to prevent this, run `relais token create --role admin`, or create the join token with --reserved";
+/// The notice in the response that creates the first team.
+const LIMITED_DEFINITIONS: &str = "the cluster now has teams, so each secret, connection and channel without a scope was \
+    limited to the queues that use it. `relais secrets list` and `relais connections list` show the result";
 /// The default lifetime of a join token.
 const JOIN_TTL_MS: u64 = 24 * 3_600_000;
 /// The maximum lifetime of a join token.
@@ -72,7 +76,7 @@ pub(crate) struct TokenBody {
     /// Limits a join token to nodes that start with `--ephemeral`. Without `ttl`, it is valid until it is revoked.
     ephemeral: Option<bool>,
     /// With `worker_only` or `ephemeral`: reserves each node that joins, so that it only runs jobs that request it by name or
-    /// label.
+    /// label. This is the default for `worker_only` without `queues`.
     reserved: Option<bool>,
 }
 
@@ -187,7 +191,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 pub(crate) async fn create(api: &Api, request: &Request) -> HandlerResult {
     let body: TokenBody = json::read(&request.body)?;
     let caller = &request.caller;
-    let grants = rights::limit_grants(caller, grants_of(&body)?)?;
+    let grants = rights::limit_grants(&api.backend.ledger(), caller, grants_of(&body)?)?;
     grants::check_roles_are_known(api, grants.iter(), "/role")?;
     let role = TokenRole::strongest(&grants).unwrap_or(TokenRole::Join);
     let worker_limits = worker_limits_of(&body, role)?.map(field::WorkerLimits);
@@ -236,7 +240,9 @@ fn worker_limits_of(body: &TokenBody, role: TokenRole) -> Result<Option<WorkerLi
     let is_join = role == TokenRole::Join;
     let queues =
         if is_join { grants::items(body.queues.as_deref(), "/queues", QueuePattern::parse)? } else { Vec::new() };
-    let limits = WorkerLimits { is_reserved: body.reserved.unwrap_or(false), queues };
+    // An autoscaler adds its nodes for whatever work is waiting.
+    let is_remote = is_join && body.worker_only == Some(true) && body.ephemeral != Some(true);
+    let limits = WorkerLimits { is_reserved: body.reserved.unwrap_or(is_remote && queues.is_empty()), queues };
 
     if limits == WorkerLimits::default() {
         return Ok(None);
@@ -305,10 +311,16 @@ async fn create_api_token(
 
     let is_first = !api.backend.ledger().needs_token();
     let next = if token.is_cluster_admin() { "" } else { NO_ADMIN_TOKEN };
-    let warning =
+    let notice =
         is_first.then(|| format!("{FIRST_TOKEN}{next}")).or_else(|| rights::warning_for_pattern(caller, &token));
     commit_and_wait(api, Record::TokenCreated(Box::new(token.clone()))).await?;
     api.tokens.forget();
+
+    // The first team must not get a head start. If this fails, the dispatcher catches up within seconds.
+    let limited = scoping::limit_unscoped(api).await.unwrap_or_default();
+    let has_limited = !limited.is_empty() && caller.is_cluster_admin();
+    let notices: Vec<String> = notice.into_iter().chain(has_limited.then(|| LIMITED_DEFINITIONS.to_owned())).collect();
+    let warning = (!notices.is_empty()).then(|| notices.join(". "));
     let isolation_warning = isolation_warning(&api.backend.ledger(), caller, &token);
     created(&TokenView { token: Some(&secret), warning: warning.as_deref(), isolation_warning, ..view(&token) })
 }

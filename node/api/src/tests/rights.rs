@@ -7,6 +7,7 @@ mod projects;
 mod queue_admins;
 mod random_admin;
 mod routes;
+mod scopes;
 mod teams;
 
 use super::audit::with;

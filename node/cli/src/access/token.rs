@@ -54,7 +54,7 @@ An admin who is limited to certain queues can only create tokens for those queue
 
 Examples:
   relais token create --ttl 1h
-  relais token create --worker-only --reserved
+  relais token create --worker-only
   relais token create --worker-only --queue etl
   relais token create --ephemeral
   relais token create --role read --name grafana
@@ -102,7 +102,8 @@ struct Create {
     /// Restrict the join token to nodes started with --ephemeral. Without --ttl, the token is valid until it is revoked
     #[arg(long, conflicts_with = "rights")]
     ephemeral: bool,
-    /// Reserve the workers that join with this token. A reserved worker only runs jobs that request it by name or label
+    /// Reserve the workers that join with this token. A reserved worker only runs jobs that request it by name or label.
+    /// This is the default for --worker-only without --queue
     #[arg(long, requires = "workers")]
     reserved: bool,
     /// How long the token is valid [default: 24h for a join token, no expiry for an API token]

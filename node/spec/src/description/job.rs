@@ -156,6 +156,12 @@ fn of_attempts() -> Vec<Field> {
             .only_if(JobKind::runs_program)
             .also_for_services()
             .also_merged_by(Change::Step),
+        Field::new(
+            "secrets",
+            map(text()),
+            "The secrets that an external worker receives. Maps a name of your choice to the name of a stored secret.",
+        )
+        .only_if(|kind| kind == JobKind::External),
         Field::new("timeout", duration(), "The time limit for each attempt; unlimited by default."),
         Field::new("grace", duration(), "The time between SIGTERM and SIGKILL: 5s by default, 1h at most.")
             .only_if(JobKind::takes_grace)

@@ -66,6 +66,7 @@ pub struct RawSpec<'a> {
     pub(crate) array: Option<Object<RawArray<'a>>>,
     #[serde(borrow)]
     pub(crate) on_complete: Option<&'a RawValue>,
+    pub(crate) secrets: Option<Labels>,
     pub(crate) labels: Option<Labels>,
     #[serde(borrow)]
     pub(crate) metadata: Option<&'a RawValue>,

@@ -26,6 +26,8 @@ use std::collections::BTreeMap;
 
 /// The maximum number of items in `non_retryable`.
 const NON_RETRYABLE_MAX: usize = 64;
+/// The maximum number of items in `secrets`.
+const SECRETS_MAX: usize = 64;
 /// The maximum of `backoff_coefficient`.
 const BACKOFF_MAX: f64 = 1_000.0;
 
@@ -64,6 +66,7 @@ pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut 
         .with_optional(raw.share.as_ref().and_then(|name| key(Some(name), "/share", errors)).map(field::Share))
         .with_optional(raw.unique.as_ref().and_then(|unique| unique_scope(&unique.0, errors)))
         .with_optional(debounce(&raw, has_parents, errors))
+        .with_optional(raw.secrets.and_then(|named| secrets(named, is_external, errors)))
         .with_optional(raw.alert.and_then(|alert| alert.0.check(errors)));
     let options = JobOptions {
         start,
@@ -110,6 +113,19 @@ pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut 
         fields,
     };
     Some(spec.with_options(options))
+}
+
+fn secrets(named: BTreeMap<String, String>, is_external: bool, errors: &mut FieldErrors) -> Option<field::Secrets> {
+    if named.is_empty() {
+        return None;
+    }
+
+    if !is_external {
+        push(errors, "/secrets", "is only valid for `external` jobs; write {\"secret\": NAME} in `env` or `headers`");
+    } else if named.len() > SECRETS_MAX || named.keys().any(|name| name.len() > NAME_CHARS_MAX) {
+        push(errors, "/secrets", "must have at most 64 names, each at most 200 bytes long");
+    }
+    Some(field::Secrets(named))
 }
 
 /// Returns why `name` can't be the name of a task.

@@ -14,7 +14,10 @@ use crate::definition::vars;
 use crate::expression::template::Template;
 use crate::expression::{Expr, Scope};
 use relais_formats::{Input, Payload, Record};
+use relais_protocol::access::secret::references;
 use relais_protocol::feature::{Feature, RULES};
+use relais_protocol::fields::field;
+use relais_protocol::jobs::kind::JobKind;
 use relais_spec::description::{Change, Context};
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::job::{ValidSpec, are_same_lists, check_single, sql};
@@ -221,6 +224,11 @@ impl Step {
     /// Checks its job like a submit, once the expressions have their values.
     pub(crate) fn check_job(&self, job: &Json) -> Result<ValidSpec, SpecError> {
         let mut valid = check_single(job.text().as_bytes(), None)?;
+
+        // An expression can't produce a reference, so the workflow's author wrote each one.
+        if valid.spec.kind() == JobKind::External && !references(&valid.spec.kind, &valid.spec.payload).is_empty() {
+            valid.spec.options.get_or_insert_default().fields.set(field::NamesSecrets(()));
+        }
 
         if self.kind() == StepKind::Sql {
             let checked = sql::adopt(&mut valid.spec)?.check_query();

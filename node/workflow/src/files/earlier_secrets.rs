@@ -3,7 +3,6 @@
 use crate::definition::Step;
 use crate::run::state::{Source, StepState, groups_of};
 use crate::run::versions::Versions;
-use relais_protocol::access::secret::references;
 use relais_protocol::jobs::file::{FileHash, JobFile};
 use relais_protocol::jobs::job::Job;
 use relais_protocol::jobs::spec::JobSpec;
@@ -54,6 +53,5 @@ pub fn secrets_of(source: &impl Source, run: &Job, step: &Step) -> Vec<String> {
     }
     specs.retain(|spec| spec.role().step().is_some_and(|step| !step.keep.is_empty()));
 
-    let named = specs.into_iter().flat_map(|spec| references(&spec.kind, &spec.payload));
-    named.map(|placed| placed.reference.secret).collect()
+    specs.into_iter().flat_map(JobSpec::secret_names).collect()
 }

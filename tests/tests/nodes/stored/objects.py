@@ -64,9 +64,17 @@ def create_history(node: Node) -> None:
     node.call("PATCH", "/v1/nodes/n1", {"labels": {"rack": "r7"}})
 
 
+def unreserved_token(node: Node, kind: str) -> str:
+    token = node.post("/v1/tokens", {"kind": "join", kind: True})
+    # Older releases don't know this field.
+    if token.get("reserved"):
+        token = node.post("/v1/tokens", {"kind": "join", kind: True, "reserved": False})
+    return str(token["token"])
+
+
 def create_worker_only_node(node: Node) -> None:
     """It joins and stops, but stays a member."""
-    token = node.post("/v1/tokens", {"kind": "join", "worker_only": True})["token"]
+    token = unreserved_token(node, "worker_only")
     worker = Node(node.program, "n3", ROOT / "n3", node.token)
     worker.start("--worker-only", "--join", node.quic, "--token", token)
 

@@ -9,7 +9,7 @@ None of them returns when the archive is opened.
 
 from typing import Any
 
-from objects import Ids, await_state, submit
+from objects import Ids, await_state, submit, unreserved_token
 from pipelines import start
 from released_node import ROOT, Node, until
 
@@ -17,7 +17,7 @@ POOL = {"pool": "mixed"}
 
 
 def join(node: Node, name: str, kind: str, *more: str) -> Node:
-    token = node.post("/v1/tokens", {"kind": "join", kind.replace("-", "_"): True})["token"]
+    token = unreserved_token(node, kind.replace("-", "_"))
     worker = Node(node.program, name, ROOT / name, node.token)
     worker.start(f"--{kind}", "--join", node.quic, "--token", token, *more)
     until(f"{name} to be online", lambda: node.get(f"/v1/nodes/{name}")["status"] == "online")

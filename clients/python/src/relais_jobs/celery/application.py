@@ -181,7 +181,7 @@ class CeleryApplication(Application):
             return order | {"is_foreign": True}
 
         payload = job["payload"] if isinstance(job["payload"], dict) else {"args": [job["payload"]]}
-        order["secrets"] = payload.pop("env", {})
+        order["secrets"] |= payload.pop("env", {})
         headers = messages.headers_of(job["id"], self.task_names[order["task"]], payload)
         history = history_of(job, order["retries"])
         headers["retries"] += history.retries

@@ -200,12 +200,18 @@ impl Ledger {
         }
     }
 
+    /// Returns whether the attempts of a stored job receive named secrets.
+    #[must_use]
+    pub fn names_secrets(&self, spec: &JobSpec) -> bool {
+        spec.fields.secrets().is_some() || self.payload_names_secrets(spec)
+    }
+
     /// Returns whether `{"secret": …}` in the payload of a stored job stands for secrets.
     ///
     /// Version 0.1.0 had no secrets, so there it was data for the job's worker, and it stays that. Version 0.5.0 did not
     /// mark its jobs, but it accepted only names of secrets that existed, and the row of a name is never removed.
     #[must_use]
-    pub fn names_secrets(&self, spec: &JobSpec) -> bool {
+    pub fn payload_names_secrets(&self, spec: &JobSpec) -> bool {
         let is_old = |placed: &PlacedRef<'_>| {
             let row = self.documents.rows.get(&DocumentKind::Secret.named(&placed.reference.secret));
             row.is_some_and(|row| row.fields.created_at().is_none())

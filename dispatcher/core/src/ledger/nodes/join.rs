@@ -63,9 +63,9 @@ impl Ledger {
         if self.cluster().is_none() {
             return Outcome::Refused(Refusal::NotBootstrapped);
         }
-        if self.valid_join_token(&join).is_none() {
+        let Some(token) = self.valid_join_token(&join).map(|token| token.id) else {
             return Outcome::Refused(Refusal::TokenUnknown);
-        }
+        };
         if self.removed_nodes().values().any(|row| row.key_hash == join.key_hash) {
             return Outcome::Refused(Refusal::KeyRemoved);
         }
@@ -77,6 +77,10 @@ impl Ledger {
                 // The two sides of a split use odd and even ids, so they never give the same id to two machines.
                 let node = self.take_node_id();
                 self.admit(node, join.name, join.key_hash);
+                let (stamp, remembers_token) = (self.stamp(), self.entry_has(Feature::ClosedAccess));
+                if remembers_token && let Some(row) = self.nodes.change(node, stamp) {
+                    row.fields.set(field::JoinToken(token));
+                }
                 Outcome::Joined { node }
             }
         }

@@ -345,7 +345,8 @@ fn is_within_limits(row: &NodeRow, requires: &Requires) -> bool {
     let Some(limits) = row.limits() else { return true };
 
     let is_closed = requires.fields.closed_nodes().is_some_and(|closed| closed.contains(&row.id));
-    !is_closed && (requires.node.is_some() || limits.allows_labels(requires.labels.keys()))
+    let lacks_secrets = limits.is_reserved && requires.fields.unreserved().is_some();
+    !is_closed && !lacks_secrets && (requires.node.is_some() || limits.allows_labels(requires.labels.keys()))
 }
 
 fn meets_confinement(row: &NodeRow, requires: &Requires) -> bool {

@@ -216,11 +216,6 @@ impl<'a> Planner<'a> {
         if object.record.is_some() {
             object.premises =
                 self.rights.check(&ledger, &id, Some(&after)).map_err(|problem| object.refused(problem))?;
-            object.warnings = definitions::open_secrets(&ledger, &self.request.caller, &id, &after);
-        }
-        // Nobody else could act on this note.
-        if !names_queues && caller.is_cluster_admin() {
-            object.notes.extend(scopes::note_if_open(&self.owner, &id, &after));
         }
         self.planned.insert(id, Some(after));
         Ok(object)

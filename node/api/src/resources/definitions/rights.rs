@@ -1,5 +1,6 @@
 //! Who may change a secret, a connection or a channel.
 
+use super::exposure::open_store;
 use super::uses::{User, Users};
 use crate::auth::check_permission;
 use crate::http::problem::{Problem, ProblemKind};
@@ -27,6 +28,13 @@ impl Rights<'_> {
         after: Option<&Document>,
     ) -> Result<Vec<Premise>, Problem> {
         check_permission(self.caller, Permission::Admin)?;
+        let exposure = |stored: Option<&Document>| open_store(ledger, self.caller, id, stored?);
+        if let Some(opened) = exposure(after)
+            && exposure(ledger.document(id).map(|(_, before)| before)).is_none()
+        {
+            return Err(Problem::invalid_field(opened.pointer, opened.detail));
+        }
+
         let Some(queues) = self.caller.admin_queues().filter(|queues| !queues.is_empty()) else {
             return Ok(Vec::new());
         };

@@ -5,14 +5,13 @@ use crate::http::request::Caller;
 use parking_lot::Mutex;
 use relais_core::ledger::{Ledger, ScheduleStatus};
 use relais_protocol::access::document::{Document, DocumentId, DocumentKind, DocumentRow};
-use relais_protocol::access::secret::references;
 use relais_protocol::alerts::alert_rule::AlertRule;
 use relais_protocol::jobs::file::FileHash;
 use relais_protocol::jobs::spec::{JobSpec, QueueName};
 use relais_protocol::queues::queue::{QueuePattern, selects};
 use relais_protocol::schedules::schedule::{SCHEDULES_MAX, Schedule, ScheduleName};
 use relais_protocol::workflows::artifacts::KeepIn;
-use relais_spec::access::documents_in_payload;
+use relais_spec::access::{documents_in_payload, opens_its_secrets};
 use relais_workflow::{Workflow, check_scan, possible_jobs};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -46,7 +45,7 @@ impl User {
 
     /// Returns whether it gets what it names, whatever queues that is limited to.
     pub(super) fn ignores_queues(&self) -> bool {
-        ["channel", "setting"].contains(&self.kind.as_str())
+        ["connection", "channel", "setting"].contains(&self.kind.as_str())
     }
 
     pub(super) fn is_visible_to(&self, ledger: &Ledger, queues: &[QueuePattern]) -> bool {
@@ -94,6 +93,8 @@ pub(crate) fn in_words(users: &[User]) -> String {
 #[derive(Clone, Default)]
 struct Needs {
     documents: BTreeSet<(DocumentId, QueueName)>,
+    /// The secrets of connections that can use them from any queue.
+    passwords: BTreeSet<DocumentId>,
     /// The stores in `keep_in`. Whether a queue needs their connections depends on the cluster's settings.
     stores: Vec<(QueueName, KeepIn)>,
 }
@@ -131,8 +132,7 @@ impl Needs {
 
     fn add_job(&mut self, first: &JobSpec) {
         for job in first.with_follow_up() {
-            let in_payload = references(&job.kind, &job.payload);
-            self.add(&job.queue, in_payload.iter().map(|one| DocumentKind::Secret.named(&one.reference.secret)));
+            self.add(&job.queue, job.secret_names().map(|name| DocumentKind::Secret.named(&name)));
             self.add(&job.queue, channels_of(job.fields.alert()));
 
             if let Some(webhook) = &job.options().notify {
@@ -143,18 +143,24 @@ impl Needs {
         }
     }
 
-    fn with_secrets_of_connections(mut self, ledger: &Ledger) -> Self {
+    fn with_stores(mut self, ledger: &Ledger) -> Self {
         for (queue, store) in std::mem::take(&mut self.stores) {
             if ledger.settings().keep_in.as_ref() != Some(&store) {
                 self.add(&queue, [DocumentKind::Connection.named(&store.connection)]);
             }
         }
+        self
+    }
 
+    fn with_secrets_of_connections(mut self, ledger: &Ledger) -> Self {
+        self = self.with_stores(ledger);
         let connections: Vec<_> =
             self.documents.iter().filter(|(id, _)| id.kind == DocumentKind::Connection).cloned().collect();
         for (id, queue) in connections {
-            if let Some((_, connection)) = ledger.document(&id) {
-                self.add(&queue, secrets_of(connection));
+            match ledger.document(&id) {
+                Some((_, connection)) if opens_its_secrets(connection) => self.passwords.extend(secrets_of(connection)),
+                Some((_, connection)) => self.add(&queue, secrets_of(connection)),
+                None => {}
             }
         }
         self
@@ -162,7 +168,8 @@ impl Needs {
 
     fn lacks(self, ledger: &Ledger) -> Vec<String> {
         let mut lacks = Vec::new();
-        for (id, queue) in self.with_secrets_of_connections(ledger).documents {
+        let Self { documents, passwords, .. } = self.with_secrets_of_connections(ledger);
+        for (id, queue) in documents {
             match ledger.document(&id) {
                 None => lacks.push(format!("the {id}")),
                 Some((_, stored)) if !stored.is_open_to(&queue) => {
@@ -171,6 +178,7 @@ impl Needs {
                 Some(_) => {}
             }
         }
+        lacks.extend(passwords.iter().filter(|id| ledger.document(id).is_none()).map(|id| format!("the {id}")));
         lacks.dedup();
         lacks
     }
@@ -178,9 +186,14 @@ impl Needs {
 
 /// Returns the secrets, connections and channels that a job names.
 pub(crate) fn named_by(job: &JobSpec) -> Vec<DocumentId> {
+    needed_by(job).into_iter().map(|(id, _)| id).collect()
+}
+
+/// Like [`named_by`], with the queue that needs each one.
+pub(super) fn needed_by(job: &JobSpec) -> BTreeSet<(DocumentId, QueueName)> {
     let mut needs = Needs::default();
     needs.add_job(job);
-    needs.documents.into_iter().map(|(id, _)| id).collect()
+    needs.documents
 }
 
 pub(crate) fn channels_of(rule: Option<&AlertRule>) -> Vec<DocumentId> {
@@ -248,7 +261,11 @@ impl Uses {
         for (kind, name) in stored {
             let needs = self.needs(backend, &name).unwrap_or_default();
             let needs = needs.with_secrets_of_connections(&backend.ledger());
-            users.add(&kind.to_string(), name.as_str(), needs.documents.into_iter().map(|(id, _)| id));
+            users.add(
+                &kind.to_string(),
+                name.as_str(),
+                needs.documents.into_iter().map(|(id, _)| id).chain(needs.passwords),
+            );
         }
 
         let ledger = backend.ledger();
@@ -268,6 +285,19 @@ impl Uses {
             ledger.settings().alert_to.iter().map(|name| DocumentKind::Channel.named(name)),
         );
         users
+    }
+
+    /// Returns what the schedules, workflows, services and queues name directly, each with the queue that needs it.
+    pub(super) fn needed_by_definitions(&self, backend: &dyn Backend) -> BTreeSet<(DocumentId, QueueName)> {
+        let names: Vec<_> = backend.ledger().schedules().map(|(_, log)| log.name.clone()).collect();
+        let mut all = Needs::default();
+        for needs in names.iter().filter_map(|name| self.needs(backend, name)) {
+            all.documents.extend(needs.with_stores(&backend.ledger()).documents);
+        }
+        for row in backend.ledger().queue_rows() {
+            all.add(&row.name, channels_of(row.config.fields.alert()));
+        }
+        all.documents
     }
 
     fn needs(&self, backend: &dyn Backend, name: &ScheduleName) -> Option<Needs> {

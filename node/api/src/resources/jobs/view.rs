@@ -447,7 +447,8 @@ impl<'a> JobView<'a> {
         backend: &dyn Backend,
     ) -> Self {
         let payload = input.payload.as_ref().map_or(&job.spec.payload, |opened| &opened.0);
-        let spec = SpecView::with_payload(&job.spec, Cow::Borrowed(stored_json(payload)));
+        let mut spec = SpecView::with_payload(&job.spec, Cow::Borrowed(stored_json(payload)));
+        spec.secrets = spec::opened_secrets(&job.spec, input);
 
         let mut view = Self::with_spec(job, spec, names, durability).checkpoint(&backend.ledger());
         view.checkpoint.clone_from(&input.checkpoint);

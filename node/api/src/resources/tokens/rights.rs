@@ -14,15 +14,24 @@ pub(super) fn manages(caller: &Caller, token: &Token) -> bool {
 }
 
 /// Gives the caller's queues to the grants that name none, and refuses other queues. A join token has no grants.
-pub(super) fn limit_grants(caller: &Caller, mut grants: Vec<Grant>) -> Result<Vec<Grant>, Problem> {
+pub(super) fn limit_grants(ledger: &Ledger, caller: &Caller, mut grants: Vec<Grant>) -> Result<Vec<Grant>, Problem> {
     if grants.is_empty() {
         check_cluster_admin(caller)?;
     }
 
     let own = caller.admin_queues().unwrap_or_default();
+    // Whoever has lost all admin tokens should get back in with the documented command.
+    let must_choose = own.is_empty() && !caller.details.owns_data_dir && !ledger.team_queues().is_empty();
     for grant in &mut grants {
+        if grant.queues.is_empty() && must_choose {
+            let detail = "this cluster has teams, so say which queues the token may use: add --queue NAME, or --queue '*' for \
+                the whole cluster (in the API, set `queues`)";
+            return Err(Problem::invalid_field("/queues", detail));
+        }
         if grant.queues.is_empty() {
             grant.queues.clone_from(&own);
+        } else if own.is_empty() && grant.queues.iter().any(|queue| queue.as_str() == "*") {
+            grant.queues.clear();
         }
         if !covers(&own, &grant.queues) {
             let detail = format!(

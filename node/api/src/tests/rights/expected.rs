@@ -24,9 +24,10 @@ const OPERATORS: &[&str] = &["operate", "submit", "admin"];
 const SUBMITTERS: &[&str] = &["submit", "admin"];
 const ADMINS: &[&str] = &["admin"];
 
-/// The roles, the scope, and the ids of the routes. The metrics are open because the tests ask from the node's machine.
+/// The roles, the scope, and the ids of the routes. The tests ask as the node's own user, who needs no token for the metrics.
 pub(super) const EXPECTED: &[(&[&str], Scope, &str)] = &[
-    (ANYBODY, Scope::Cluster, "showAuthority live ready page description docs problems serviceIsHere callHook metrics"),
+    (ANYBODY, Scope::Cluster, "showAuthority live ready page description docs problems serviceIsHere callHook"),
+    (&[NOBODY, "read", "run", "operate", "submit", "admin"], Scope::AllQueues, "metrics"),
     (ANYBODY, Scope::Cluster, "showLoginOffer startLogin logIn startDeviceLogin logInDevice"),
     (ADMINS, Scope::AllQueues, "showSignOn setSignOn removeSignOn deleteNode"),
     (ALL, Scope::Cluster, "listNodes version showMe logOut"),

@@ -134,25 +134,20 @@ async fn a_teams_files_never_change_the_ceiling() {
 }
 
 #[actix_web::test]
-async fn a_connection_from_before_there_were_teams_stays_open_and_is_pointed_out() {
+async fn a_file_without_queues_does_not_reopen_a_connection_from_before_there_were_teams() {
     let server = TestServer::current(1);
     add_token(&server, "root", json!([{"role": "admin"}]));
-    let mut request = project(json!([connection(), schedule("nightly", Some("lab"))]));
-    request["strict"] = json!(true);
+    let request = project(json!([connection(), schedule("nightly", Some("lab"))]));
     done(&server, "root", "POST apply", request.clone()).await;
 
-    add_token(&server, "lab", json!([{"role": "admin", "queues": ["lab"]}]));
-    let applied = done(&server, "root", "POST apply", request).await;
-    assert!(applied["warnings"].to_string().contains("every queue can use the connection `erp`"), "{applied}");
-    assert_eq!(queues_of(&server, "connections/erp").await, json!([]));
+    done(&server, "root", "POST tokens", json!({"role": "admin", "queues": ["lab"]})).await;
+    done(&server, "root", "POST apply", request).await;
+    assert_eq!(queues_of(&server, "connections/erp").await, json!(["relais.unused"]));
 
-    // `relais doctor` shows these, so the admin hears of it even if only the team applies the project.
-    let warnings = async || done(&server, "root", "GET connections/erp", Value::Null).await["warnings"].to_string();
-    assert!(warnings().await.contains("Add `queues: [lab]`"));
     let mut shared = connection();
-    shared["queues"] = json!(["*"]);
+    shared["queues"] = json!([]);
     done(&server, "root", "POST apply", project(json!([shared]))).await;
-    assert!(!warnings().await.contains("every team"));
+    assert_eq!(queues_of(&server, "connections/erp").await, json!(["*"]));
 }
 
 #[actix_web::test]
@@ -191,6 +186,4 @@ async fn a_team_can_name_the_clusters_store_without_access_to_its_connection() {
     assert!(!stored.to_string().contains("access to"), "{stored}");
     ask(&server, "lab", "PUT workflows/model", workflow("store:elsewhere")).await.problem(403);
 
-    let opened = done(&server, "root", "PUT connections/store", store("lab")).await;
-    assert!(opened["warnings"].to_string().contains("can read each other's artifacts"), "{opened}");
 }

@@ -117,18 +117,6 @@ async fn apply_needs_rights_only_for_what_changes() {
 }
 
 #[actix_web::test]
-async fn a_connection_whose_password_is_open_to_all_names_the_command_that_closes_it() {
-    let server = two_teams(0);
-    done(&server, "root", "PUT secrets/pw", json!({"value": "a password", "queues": []})).await;
-    let database = json!({"type": "postgres", "host": "db", "database": "d", "user": "u", "password": {"secret": "pw"}, "queues": ["shop"]});
-    let set = done(&server, "root", "PUT connections/erp", database).await;
-    assert!(set["warnings"].to_string().contains("relais secrets limit pw --queue shop"), "{set}");
-
-    done(&server, "root", "PATCH secrets/pw", json!({"queues": ["shop"]})).await;
-    assert!(done(&server, "root", "GET connections/erp", Value::Null).await["warnings"].is_null());
-}
-
-#[actix_web::test]
 async fn a_project_has_the_name_of_no_other_teams_project() {
     let server = two_teams(0);
     add_token(&server, "both", json!([{"role": "admin", "queues": ["etl-*", "shop"]}]));

@@ -14,6 +14,8 @@ use std::collections::BTreeMap;
 
 /// The queue of all objects. Their names begin with it, too.
 const QUEUE: &str = "hush";
+/// Every object contains this text, but no request does.
+const MARKER: &str = "classified";
 const ROLES_OF_JOBS: [&str; 7] = ["approval", "instance", "job", "run", "scan", "step", "wait"];
 
 /// Where a token has its role.
@@ -36,29 +38,30 @@ fn token_of(role: &str, place: Place) -> String {
     if role == NOBODY { String::new() } else { format!("{role}-{place:?}") }
 }
 
-fn workflow() -> Value {
-    let steps = json!({"ask": {"approval": {"text": "?"}}, "pause": {"wait": "1h"}, "work": {"run": ":"}});
+fn workflow(text: &str) -> Value {
+    let work = json!({"run": ":", "env": {"TEXT": text}, "labels": {"text": text}});
+    let steps = json!({"ask": {"approval": {"text": text}}, "pause": {"wait": "1h"}, "work": work});
     json!({"workflow": "hush-flow", "defaults": {"queue": QUEUE}, "steps": steps})
 }
 
-fn schedule() -> Value {
-    json!({"cron": "@daily", "job": job_of("noop", QUEUE)})
+fn schedule(text: &str) -> Value {
+    json!({"cron": "@daily", "job": {"kind": "noop", "queue": QUEUE, "name": text, "payload": {}}})
 }
 
-fn service() -> Value {
-    json!({"command": ["sleep", "600"], "queue": QUEUE})
+fn service(text: &str) -> Value {
+    json!({"command": ["sleep", text], "queue": QUEUE})
 }
 
-fn secret() -> Value {
-    json!({"value": "a password", "queues": [QUEUE]})
+fn secret(text: &str) -> Value {
+    json!({"value": text, "queues": [QUEUE]})
 }
 
-fn connection() -> Value {
-    json!({"type": "http", "endpoint": "http://127.0.0.1:9/", "queues": [QUEUE]})
+fn connection(text: &str) -> Value {
+    json!({"type": "http", "endpoint": format!("http://127.0.0.1:9/{text}"), "queues": [QUEUE]})
 }
 
-fn channel() -> Value {
-    json!({"type": "webhook", "url": "http://127.0.0.1:9/", "queues": [QUEUE]})
+fn channel(text: &str) -> Value {
+    json!({"type": "webhook", "url": format!("http://127.0.0.1:9/{text}"), "queues": [QUEUE]})
 }
 
 struct World {
@@ -85,24 +88,27 @@ impl World {
     async fn new() -> Self {
         let server = TestServer::current(8);
         let text = |value: &Value| value.as_str().unwrap().to_owned();
-        send(&server, "PUT", "schedules/hush-plan", schedule()).await;
+        send(&server, "PUT", "schedules/hush-plan", schedule(MARKER)).await;
         send(&server, "POST", "schedules/hush-plan:trigger", json!({})).await;
         let (scheduled, _) = server.node.ledger().running_on(NodeId(1)).next().unwrap();
         server.node.finish(&scheduled.to_string(), AttemptOutcome::Failed);
         let alert = text(&server.get("/v1/alerts").await.json()["alerts"][0]["id"]);
 
         let mut array = job_of("external", QUEUE);
-        array["array"] = json!({"count": 2});
+        array["array"] = json!({"inputs": [MARKER, "other"]});
+        array["payload"] = MARKER.into();
         let group = text(&send(&server, "POST", "jobs", array).await["group"]);
         let lease = text(&send(&server, "POST", "leases", json!({})).await[0]["lease_id"]);
 
-        send(&server, "PUT", "services/hush-web", service()).await;
-        send(&server, "PUT", "workflows/hush-flow", workflow()).await;
+        send(&server, "PUT", "services/hush-web", service(MARKER)).await;
+        send(&server, "PUT", "workflows/hush-flow", workflow(MARKER)).await;
         let run = text(&send(&server, "POST", "workflows/hush-flow:run", json!({})).await["id"]);
         decide(&server);
         add_scan(&server);
         add_cursor(&server, "hush-mark", QUEUE).await;
-        for (kind, body) in [("secrets", secret()), ("connections", connection()), ("channels", channel())] {
+        for (kind, body) in
+            [("secrets", secret(MARKER)), ("connections", connection(MARKER)), ("channels", channel(MARKER))]
+        {
             send(&server, "PUT", &format!("{kind}/hush-own"), body).await;
         }
 
@@ -164,16 +170,16 @@ impl World {
             "submitBatch" => json!([job_of("noop", QUEUE)]),
             "leaseJobs" => json!({"queues": [QUEUE]}),
             "batchLeases" => json!({"reports": [{"lease_id": self.objects["leases"], "action": "fail"}], "lease": {}}),
-            "setSchedule" => schedule(),
-            "setService" => service(),
-            "setSecret" => secret(),
+            "setSchedule" => schedule("a-text"),
+            "setService" => service("a-text"),
+            "setSecret" => secret("a-text"),
             "limitSecret" => json!({"queues": [QUEUE]}),
-            "setConnection" => connection(),
-            "setChannel" => channel(),
+            "setConnection" => connection("a-text"),
+            "setChannel" => channel("a-text"),
             "makeToken" => json!({"role": "read", "queues": [QUEUE]}),
-            "setWorkflow" => workflow(),
-            "tryWorkflow" | "previewTrial" => json!({"definition": workflow()}),
-            "apply" => json!({"documents": [workflow()]}),
+            "setWorkflow" => workflow("a-text"),
+            "tryWorkflow" | "previewTrial" => json!({"definition": workflow("a-text")}),
+            "apply" => json!({"documents": [workflow("a-text")]}),
             "approveStep" | "rejectStep" => json!({"step": "ask"}),
             "markStepsDone" => json!({"steps": ["work"], "note": "by hand"}),
             "setCursor" => json!({"value": "2021-01-01"}),
@@ -221,8 +227,11 @@ impl World {
             }
 
             let is_echo = path.contains(QUEUE) || self.body(route).contains(QUEUE);
-            if place == Place::Outside && response.text.contains(QUEUE) && !is_echo && route.id != "metrics" {
+            if place == Place::Outside && response.text.contains(QUEUE) && !is_echo {
                 report("shows the queue");
+            }
+            if place == Place::Outside && response.text.contains(MARKER) {
+                report("shows an object's content");
             }
             if !reaches(role, place) && route.method != "GET" && self.state() != before {
                 report("has changed something");

@@ -106,7 +106,7 @@ async fn nobody_takes_the_name_of_a_token_or_of_another_person() {
     world.login().await;
     assert_refused(&world.sign_in(json!({"sub": "2"})).await, 401, "is using the name");
 
-    let wanted = json!({"role": "read", "name": "bo@example.com"});
+    let wanted = json!({"role": "read", "queues": ["*"], "name": "bo@example.com"});
     assert_refused(&world.send(&world.admin, "POST", "/v1/tokens", wanted).await, 400, "/name");
 }
 

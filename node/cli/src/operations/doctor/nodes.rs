@@ -75,8 +75,8 @@ fn check_worker_limits(node: &types::Node) -> Option<Finding> {
             format!("node {}", node.name),
             "is a remote worker that can receive any job, along with that job's secrets",
             format!(
-                "run `relais node delete {}`, then add the node again with a token from `relais token create --worker-only \
-                 --reserved`; if the node is meant to run every job, use `--queue '*'` instead of `--reserved`",
+                "run `relais node delete {}`, then add the node again with a token from `relais token create --worker-only`; \
+                 if the node is meant to run every job, add `--queue '*'`",
                 node.name
             ),
         )

@@ -1,6 +1,7 @@
 //! The short form of a leased job, for `Prefer: lease=brief`. It has what a worker needs to run the job, and leaves out
 //! the fields that are not set.
 
+use super::spec::opened_secrets;
 use super::{
     ArrayView, AttemptView, CompletesView, DependencyView, EndingView, attempt, dependency, ending, failures,
     non_empty, stored_json,
@@ -12,6 +13,7 @@ use relais_protocol::jobs::spec::{Labels, OnLost, RetryPolicy};
 use relais_protocol::message::AttemptInput;
 use serde::Serialize;
 use serde_json::value::RawValue;
+use std::collections::BTreeMap;
 
 #[derive(Serialize)]
 pub(crate) struct BriefJobView<'a> {
@@ -25,6 +27,8 @@ pub(crate) struct BriefJobView<'a> {
 
     #[serde(skip_serializing_if = "Option::is_none")]
     name: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    secrets: Option<BTreeMap<&'a str, &'a str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     requires: Option<Task<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -89,6 +93,7 @@ impl<'a> BriefJobView<'a> {
             fence: last.map(|last| last.fence.0),
             checkpoint: input.checkpoint.as_deref(),
             name: non_empty(&job.spec.name),
+            secrets: opened_secrets(&job.spec, input),
             requires: options.requires.fields.task().map(|task| Task { task }),
             retry: Retry::unless_default(&options.retry),
             failures: failures(job),

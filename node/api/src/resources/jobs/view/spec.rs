@@ -8,10 +8,12 @@ use relais_protocol::jobs::spec::{
     Concurrency, Jitter, JobOptions, JobSpec, Labels, OnConflict, OnDisconnect, OnLost, Placement, Requires, StartTime,
     Unique,
 };
+use relais_protocol::message::AttemptInput;
 use relais_protocol::size::bytes_text;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 #[derive(Serialize, ToSchema)]
@@ -25,6 +27,10 @@ pub(super) struct SpecView<'a> {
     pub(super) priority: u8,
     #[schema(value_type = Value)]
     pub(super) payload: Cow<'a, RawValue>,
+    /// The names of an external job's secrets. In a lease, their values instead.
+    #[schema(value_type = Option<BTreeMap<String, String>>, nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) secrets: Option<BTreeMap<&'a str, &'a str>>,
     pub(super) files: Vec<FileView>,
     pub(super) delay: Option<Duration>,
     pub(super) timeout: Option<Duration>,
@@ -62,6 +68,7 @@ impl<'a> SpecView<'a> {
             queue: spec.queue.as_str(),
             priority: spec.priority,
             payload,
+            secrets: spec.fields.secrets().map(|named| named.iter().map(|(own, stored)| (&**own, &**stored)).collect()),
             files: spec.files().iter().filter(|file| !file.is_folder()).map(FileView::of).collect(),
             delay: match options.start {
                 StartTime::After(_) if spec.fields.debounce().is_some() => None,
@@ -86,6 +93,12 @@ impl<'a> SpecView<'a> {
             metadata: stored_json(non_empty(&options.metadata).unwrap_or("{}")),
         }
     }
+}
+
+/// Returns the values of a leased job's `secrets`.
+pub(super) fn opened_secrets<'a>(spec: &'a JobSpec, input: &'a AttemptInput) -> Option<BTreeMap<&'a str, &'a str>> {
+    let names = spec.fields.secrets()?.keys().map(String::as_str);
+    Some(names.zip(input.secrets.iter().map(|value| value.0.as_str())).collect())
 }
 
 /// The payload with its secrets redacted.

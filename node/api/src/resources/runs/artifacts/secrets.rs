@@ -7,7 +7,7 @@ use crate::http::request::Caller;
 use crate::resources::runs::{conflict, definition};
 use crate::{Api, read};
 use relais_protocol::access::document::DocumentKind;
-use relais_protocol::access::secret::{SealedFor, references};
+use relais_protocol::access::secret::SealedFor;
 use relais_protocol::jobs::file::JobFile;
 use relais_protocol::jobs::job::Job;
 use relais_protocol::jobs::kind::JobKind;
@@ -67,11 +67,10 @@ fn unverifiable_secret(
         backend.ledger().document(&id).is_none_or(|(row, _)| row.updated_at > since.created_at)
     };
 
-    if !file.is_free_of_secrets() {
-        let mut own = references(&job.spec.kind, &job.spec.payload).into_iter().map(|one| one.reference.secret);
-        if let Some(name) = own.find(|name| has_changed(name, job)) {
-            return Some(name);
-        }
+    if !file.is_free_of_secrets()
+        && let Some(name) = job.spec.secret_names().find(|name| has_changed(name, job))
+    {
+        return Some(name);
     }
 
     // A step that the run no longer has could have followed any of the others.
