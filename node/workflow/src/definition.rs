@@ -37,6 +37,7 @@ use crate::definition::copy_step::{Values, Write};
 use crate::definition::params::Param;
 use crate::names::{Ordered, unknown};
 use relais_core::ledger::Ledger;
+use relais_formats::CopyFields;
 use relais_formats::{PayloadFields, ScanFields};
 use relais_protocol::feature::Feature;
 use relais_protocol::jobs::file::pieces_of;
@@ -166,8 +167,13 @@ impl Workflow {
                 let replaces_rows = copy.reads_rows && copy.write == Write::Replace && copy.has_default_commit();
                 replaces_rows || copy.fields.cursor.is_given() && copy.cursor_name().is_none()
             });
+            let of_table = step.copy().is_some_and(|copy| {
+                let CopyFields { to, mode, .. } = &copy.fields;
+                to.deleted.is_given() || to.allow_empty.is_given() || (copy.is_load() && mode.is_given())
+            });
             limit
                 .map(|limit| format!("/steps/{}/{}", step.name, limit.name()))
+                .or(of_table.then(|| step.pointer("/payload/to")))
                 .or(of_cursor.then(|| step.pointer("/payload/cursor")))
         };
         Some((Feature::SafeSteps, self.steps.iter().find_map(newer)?))

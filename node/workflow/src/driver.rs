@@ -232,6 +232,9 @@ impl Driver {
         if !run.locks.is_empty() && locks::can_release(&workflow, &run.steps) {
             self.release_locks(id);
         }
+        if std::mem::take(&mut run.has_freed_tables) {
+            self.wake_runs_behind(id);
+        }
         if has_news && !self.blocked.is_empty() {
             self.recheck_for_deadlock(source, &run.job);
         }

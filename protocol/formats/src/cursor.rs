@@ -136,6 +136,9 @@ pub struct CursorTask {
     /// Whether an earlier load read beyond the cursor without moving it, so that this one reads the same rows again.
     #[serde(default)]
     pub reads_again: bool,
+    /// Whether a later step of the run could read the loaded table.
+    #[serde(default)]
+    pub has_consumers: bool,
     /// Added to the warnings in the attempt's result.
     pub warning: Option<String>,
 }

@@ -83,8 +83,6 @@ pub(crate) struct Report {
     pub(crate) bytes_total: u64,
     pub(crate) bytes_resumed: u64,
     pub(crate) warnings: BTreeSet<&'static str>,
-    /// Warnings that count the rows which an incremental copy left out.
-    pub(crate) left_out_rows: Vec<String>,
     /// How many rows of a table were copied so far.
     pub(crate) rows: Option<u64>,
     /// The times of the oldest and the newest file that were read.
@@ -167,11 +165,7 @@ impl Report {
     pub(crate) fn result(&self, task: &CopyTask, spec: &CopySpec) -> Value {
         let stages = || ["list", "read", "write", "verify"].into_iter().zip(self.stages);
         let cursor_warning = task.cursor.as_ref().and_then(|cursor| cursor.warning.as_deref());
-        let warnings: Vec<&str> = cursor_warning
-            .into_iter()
-            .chain(self.left_out_rows.iter().map(String::as_str))
-            .chain(self.warnings.iter().copied())
-            .collect();
+        let warnings: Vec<&str> = cursor_warning.into_iter().chain(self.warnings.iter().copied()).collect();
         let mut result = json!({
             "files": self.files,
             "bytes": self.bytes_copied,

@@ -20,8 +20,10 @@ use crate::host;
 use crate::report::{Report, Stage};
 use crate::store::{Proof, Store, as_folder, short_hash};
 use crate::transfer::{Buffers, Transfer};
-use relais_copy_tables::{LoadJob, Login, RowRange, StampCheck, Tally};
-use relais_formats::{CopySpec, CopyTask, Direction, FILES_REMEMBERED, Moment, SEEN_VARIABLE, STAMP, Stamp, TableCopy};
+use relais_copy_tables::{LoadJob, Login, RowRange, StampCheck, Tally, Verification};
+use relais_formats::{
+    CopySpec, CopyTask, Direction, FILES_REMEMBERED, Mode, Moment, SEEN_VARIABLE, STAMP, Stamp, TableCopy,
+};
 use scratch::Scratch;
 use serde_json::{Value, json};
 use std::cell::{OnceCell, RefCell};
@@ -47,10 +49,12 @@ struct Attempt<'a> {
     tally: Arc<Tally>,
     /// The file that the tally writes, and its name in the store.
     bad_rows: Option<(File, String)>,
-    /// The statement that has created the table. A dry run only makes it.
+    /// The statement that has created the table or its new columns. A dry run only makes it.
     create_table: OnceCell<String>,
     /// The stamp that the load has committed.
     stamp: OnceCell<Stamp>,
+    /// Set if the table was compared with the source.
+    verification: RefCell<Option<Verification>>,
 }
 
 pub(crate) async fn run(task: &CopyTask, spec: &CopySpec, table: &TableCopy, mut cancel: Signal) -> Result<()> {
@@ -71,12 +75,16 @@ pub(crate) async fn run(task: &CopyTask, spec: &CopySpec, table: &TableCopy, mut
         bad_rows: folder.map(|folder| (file, name(folder))),
         create_table: OnceCell::new(),
         stamp: OnceCell::new(),
+        verification: RefCell::default(),
     };
     let work = async {
         let (from, to) = (|| ends::login_of(&spec.from, task), || ends::login_of(&spec.to, task));
         match &table.direction {
             Direction::Export(export) => export::run(&attempt, from()?, export).await,
             Direction::Load(load) => load::run(&attempt, to()?, load).await.map(|()| RowRange::default()),
+            Direction::Between(export, load) if spec.mode == Mode::Check => {
+                between::check(&attempt, from()?, to()?, export, load).await.map(|()| RowRange::default())
+            }
             Direction::Between(export, _) => between::run(&attempt, from()?, to()?, export).await,
         }
     };
@@ -124,7 +132,7 @@ impl Attempt<'_> {
 
     fn result(&self, range: &RowRange) -> Value {
         self.report.borrow_mut().warnings.extend(self.tally.warnings());
-        self.report.borrow_mut().left_out_rows.clone_from(&range.warnings);
+        self.report.borrow_mut().warnings.extend(range.warning);
         let mut result = self.report.borrow().result(self.task, self.spec);
         let bad_rows = self.bad_rows.as_ref().filter(|_| self.tally.bad_rows() > 0 && !self.spec.dry_run);
         let root = if matches!(self.table.bad_rows, Some(relais_formats::End::Local(_))) { "/" } else { "" };
@@ -137,6 +145,9 @@ impl Attempt<'_> {
         }
         if let Some(statement) = self.create_table.get() {
             result["create_table"] = json!(format!("{statement:.8000}"));
+        }
+        if let Some(verification) = &*self.verification.borrow() {
+            result["verification"] = json!(verification);
         }
         if let Some(stamp) = self.stamp.get() {
             result[STAMP] = json!(stamp);
@@ -151,7 +162,10 @@ impl Attempt<'_> {
     fn note_new_table(&self, statement: String) -> bool {
         self.create_table.get_or_init(|| statement);
         if self.spec.dry_run {
-            self.report.borrow_mut().warnings.insert("the table does not exist yet, so the rows were not checked");
+            self.report
+                .borrow_mut()
+                .warnings
+                .insert("the table or one of its columns does not exist yet, so the rows were not checked");
         }
         !self.spec.dry_run
     }

@@ -69,7 +69,7 @@ async fn an_invalid_patch_of_a_node_changes_nothing() {
 fn add_n2(server: &TestServer, key: u8) {
     let (hash, created_at) = ([9; 32], UnixMs(1));
     let token = Token {
-        id: 1,
+        id: key.into(),
         name: "start".into(),
         role: TokenRole::Join,
         hash,

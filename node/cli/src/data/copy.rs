@@ -50,7 +50,7 @@ pub(crate) struct CopyData {
     /// Delete each source file once its copy is verified
     #[arg(long, group = "mode")]
     r#move: bool,
-    /// Only compare the files, and fail if they differ
+    /// Only compare the files, or the rows of two databases, and fail if they differ
     #[arg(long, group = "mode")]
     check: bool,
     /// Show what would be done, without changing anything

@@ -269,14 +269,17 @@ fn check_fit(user: &User<'_>, opened: &Opened) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns the copy's new destination for files. Whoever names a cursor has said that it continues anywhere.
+/// Returns the copy's new destination for files. Whoever names a cursor for files has said that it continues anywhere. A table's
+/// export would lack its older rows, unless only the connection was renamed.
 fn other_folder(user: &User<'_>, cursor: &Cursor) -> Option<String> {
     let is_lasting = user.spec.load().is_none() && !matches!(user.spec.to, End::Artifacts(_));
     let read = user.paths_in(|copy| copy.target.path.as_str().into());
     let is_fixed = read.iter().all(|path| path[0] != "run" && path[0] != "steps");
     let now = user.describe(Cursor::default()).target;
     let differs = now.trim_end_matches('/') != cursor.target.trim_end_matches('/');
-    (!cursor.is_named() && !user.is_trial() && is_lasting && is_fixed && differs).then_some(now)
+    let path = |target: &str| target.split_once(':').map_or(target, |(_, path)| path).trim_end_matches('/').to_owned();
+    let is_tied = !cursor.is_named() || (user.spec.export().is_some() && path(&now) != path(&cursor.target));
+    (is_tied && !user.is_trial() && is_lasting && is_fixed && differs).then_some(now)
 }
 
 /// Returns a table that a cursor has read or fed, and the different one that this copy names in its place.

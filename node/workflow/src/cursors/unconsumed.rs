@@ -71,6 +71,7 @@ pub(super) fn prepare(
     task: &mut CursorTask,
 ) -> Result<Option<Record>, String> {
     let Some(load) = user.load() else { return Ok(None) };
+    task.has_consumers = load.has_consumers();
     // During an upgrade, a job may not wait although its definition does.
     let waits = user.spec.commit() == Commit::Run;
     if waits {

@@ -45,6 +45,11 @@ impl CopyStep {
         self.is_load() || self.defers_commit()
     }
 
+    /// Rows that are upserted stay in their table, so runs can't take them from each other.
+    pub(crate) fn takes_lock(&self) -> bool {
+        self.write != Write::Upsert || self.defers_commit()
+    }
+
     pub(crate) fn has_default_commit(&self) -> bool {
         matches!(self.commit(), Some(CommitPoint::Unset | CommitPoint::Consumers))
     }
@@ -165,5 +170,20 @@ impl Workflow {
             [only] => format!("add `{}`", line(&self.steps[only].name)),
             _ => format!("add `{}`, where STEP is the step that merges the data", line("STEP")),
         }
+    }
+}
+
+impl Workflow {
+    /// Returns whether a step needs its run's locks. One that only follows the named merges doesn't, if the loads empty their
+    /// tables themselves: otherwise it could be a script that cleans up, and remove the rows of the next run.
+    pub(crate) fn holds_locks_for(&self, step: &Step) -> bool {
+        let is_merged =
+            |load: Load<'_>| load.copy.write == Write::Replace && load.named_merge().is_some_and(|at| step.before[at]);
+        let changes_locked_table = step.copy().is_some_and(|copy| copy.stages_data() && copy.takes_lock())
+            || step.sql().is_some_and(|sql| !sql.effects.deletes_from.is_empty())
+            || step.kind() == StepKind::Child;
+
+        let mut locked = self.loads().filter(|load| load.copy.takes_lock()).peekable();
+        step.needs_locks() && (changes_locked_table || locked.peek().is_none() || !locked.all(is_merged))
     }
 }

@@ -45,6 +45,8 @@ pub(super) struct OpenRun {
     /// The steps that stay failed despite a [late success](crate::run::at_most_once), each with a step that acted on the failure.
     pub(super) handled_failures: BTreeMap<usize, usize>,
     pub(super) locks: Locks,
+    /// Whether it has narrowed its locks since the runs behind it were woken.
+    pub(super) has_freed_tables: bool,
     /// The loads whose cursors have been settled.
     settled: BTreeSet<usize>,
 }
@@ -92,6 +94,7 @@ impl OpenRun {
         let changed = (0..steps.len()).filter(|at| steps[*at].has_ended()).collect();
         let mut run = Self {
             locks: Locks::of(source, versions, workflow, &job),
+            has_freed_tables: false,
             settled: BTreeSet::new(),
             job,
             steps,
@@ -173,6 +176,7 @@ impl OpenRun {
         let Context { source, versions, workflow, params, mut lock_table, blocked } = context;
         let notes_basis = basis::is_needed(&source.ledger(), &self.job);
         self.changed.dedup();
+        let may_know_tables = !self.changed.is_empty() && self.locks.has_patterns();
         for at in self.changed.drain(..) {
             self.steps[at] = StepState::read(&source.ledger(), &self.job, &workflow.steps[at]).progress;
             if notes_basis && self.steps[at].has_ended() {
@@ -182,6 +186,14 @@ impl OpenRun {
         }
         self.confirm_ends(source, workflow, decisions);
         self.settle_cursors(source, versions, workflow, decisions)?;
+
+        let narrowed = may_know_tables.then(|| Locks::of(source, versions, workflow, &self.job));
+        if let Some(locks) = narrowed.filter(|locks| *locks != self.locks) {
+            if let Some(table) = &mut lock_table {
+                decisions.extend(table.narrow(&source.ledger(), &locks, &self.job));
+            }
+            (self.locks, self.has_freed_tables) = (locks, true);
+        }
 
         let mut blocked_by = None;
         for (at, step) in workflow.steps.iter().enumerate() {
@@ -193,7 +205,7 @@ impl OpenRun {
             let run = &self.job;
             let decision =
                 Decision { source, workflow, run, params, all: &self.steps, step, basis, effort: &decisions.effort };
-            let needs_locks = gate == Gate::Start && step.needs_locks() && decision.mark().is_none();
+            let needs_locks = gate == Gate::Start && workflow.holds_locks_for(step) && decision.mark().is_none();
             let admission = match lock_table.as_mut().filter(|_| needs_locks) {
                 Some(table) => {
                     blocked_by.map_or_else(|| table.acquire(&source.ledger(), &self.locks, run), Admission::Blocked)

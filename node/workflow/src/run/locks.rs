@@ -1,7 +1,7 @@
 //! Keeps runs from emptying or overwriting each other's staging tables.
 //!
 //! A run takes all its locks at once, before the first step that could touch a table, because that step may be a procedure that
-//! empties it. A sub-workflow inherits the locks of its callers.
+//! empties it. A name that depends on an earlier step is a pattern until that step has succeeded. A sub-workflow inherits the locks of its callers.
 //!
 //! The merge of a split pair can leave two runs with the same lock. Neither can trust its table then, so both are
 //! [interrupted](super::interruption).
@@ -37,7 +37,11 @@ pub(crate) fn can_release(workflow: &Workflow, steps: &[Progress]) -> bool {
         commit => commit == Some(&CommitPoint::Run),
     });
     !commits_at_end
-        && workflow.steps.iter().zip(steps).all(|(step, progress)| progress.has_ended() || !step.needs_locks())
+        && workflow
+            .steps
+            .iter()
+            .zip(steps)
+            .all(|(step, progress)| progress.has_ended() || !workflow.holds_locks_for(step))
 }
 
 /// Returns the run whose lock a pending step is waiting for.
@@ -45,7 +49,10 @@ pub(crate) fn can_release(workflow: &Workflow, steps: &[Progress]) -> bool {
 pub fn blocking_run(source: &impl Source, workflow: &Workflow, run: &Job, step: &Step) -> Option<JobId> {
     let progress = |step: &Step| StepState::read(&source.ledger(), run, step).progress;
     let is_due = || step.needs.iter().all(|(need, _)| progress(&workflow.steps[*need]).has_ended());
-    if run.state.name() != StateName::Running || !step.needs_locks() || progress(step) != Progress::Pending || !is_due()
+    if run.state.name() != StateName::Running
+        || !workflow.holds_locks_for(step)
+        || progress(step) != Progress::Pending
+        || !is_due()
     {
         return None;
     }
@@ -121,6 +128,16 @@ impl LockTable {
     /// Returns whether the run held any locks.
     pub(crate) fn release(&mut self, run: JobId) -> bool {
         self.holders.remove(&run).is_some()
+    }
+
+    /// Replaces a run's locks once it knows the names of its tables. Returns the records that note this.
+    pub(crate) fn narrow(&mut self, ledger: &Ledger, locks: &Locks, run: &Job) -> Vec<Record> {
+        let Some(holder) = self.holder(run).filter(|holder| holder.is_verified && !holder.is_interrupted) else {
+            return Vec::new();
+        };
+        let own = self.without_inherited(locks, &holder.family, run.id);
+        self.holders.entry(run.id).and_modify(|holder| holder.locks = locks.clone());
+        history::record_use(ledger, &own, run, false)
     }
 
     /// Returns an unrelated run that holds a conflicting lock.
@@ -211,7 +228,7 @@ fn holds_locks(ledger: &Ledger, workflow: &Workflow, run: &Job) -> bool {
         let is_of_round = run.reused_from(&step.name).is_none() && run.round_of(&step.name) == run.rerun;
         // A step that was skipped, marked as done or denied its locks has a job that does nothing.
         let has_work = state.group.is_some() || state.job.as_ref().is_some_and(|job| job.spec.kind() != JobKind::Noop);
-        step.needs_locks() && is_of_round && has_work
+        is_of_round && has_work && workflow.holds_locks_for(step)
     };
 
     let progress: Vec<Progress> = states.iter().map(|state| state.progress).collect();

@@ -1,6 +1,6 @@
 //! The payload of a copy, as it is written.
 
-use super::options::{DeleteMax, Existing, Layout, Mode, SkipReason, Verify};
+use super::options::{DeleteMax, Deleted, Existing, Layout, Mode, SkipReason, Verify};
 use crate::bandwidth::BandwidthFields;
 use crate::cursor::{CursorFields, Lookback};
 use crate::description::types::{self, either, json, like, list, map, one_or_more, plain};
@@ -149,6 +149,13 @@ record! {
         replace: Templated<bool> = flag().only_for(&[DATABASE]),
         /// The key columns used to match existing rows and update them.
         upsert: Templated<Vec<String>> = custom(one_or_more(), key).or(Vec::new()).only_for(&[DATABASE]),
+        /// What an `upsert` from a database does with rows that the source no longer has. `mark` sets their column
+        /// `relais_deleted_at`.
+        deleted: Templated<Deleted> =
+            choice_or_first(&[("keep", Deleted::Keep), ("remove", Deleted::Remove), ("mark", Deleted::Mark)])
+                .only_for(&[DATABASE]),
+        /// Lets `replace` accept a source without rows, and lets `deleted` affect half of the table or more.
+        allow_empty: Templated<bool> = flag().only_for(&[DATABASE]),
         /// Maps source column names to destination column names. Use `null` to omit a column.
         columns: Templated<BTreeMap<String, Option<String>>> =
             custom(map(either(vec![types::text(), plain("null")])), columns).or(BTreeMap::new()).only_for(&[DATABASE]),

@@ -1,5 +1,16 @@
 //! The values of a copy's options.
 
+/// The field `to.deleted`: what an upsert does with the rows that its source no longer has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Deleted {
+    /// They stay.
+    Keep,
+    /// They are deleted.
+    Remove,
+    /// They get the current time in a column.
+    Mark,
+}
+
 /// The field `mode`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {

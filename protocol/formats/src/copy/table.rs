@@ -1,6 +1,7 @@
 //! The fields of a copy from a database, into one, or both.
 
 use super::fields::{CopyFields, DATABASE, FILES, ROW_FILES, SourceFields, TargetFields};
+use super::options::{Deleted, Mode};
 use super::{CopySpec, End};
 use crate::connection::{Connection, Service};
 use crate::cursor::Lookback;
@@ -9,6 +10,9 @@ use crate::path;
 use crate::statement::{self, Dialect};
 use crate::written::{Input, Invalid, Parsed, Record};
 use std::collections::BTreeMap;
+
+/// The column that `deleted: mark` sets.
+pub const DELETED_AT: &str = "relais_deleted_at";
 
 /// A copy of rows.
 #[derive(Clone, Debug)]
@@ -116,6 +120,10 @@ pub struct Load {
     pub replace: bool,
     /// The columns by which a row of a file finds the row that it updates. Without them, each row is inserted.
     pub upsert: Vec<String>,
+    /// What happens to the rows that the source no longer has.
+    pub deleted: Deleted,
+    /// Whether the source may have lost all or most of its rows.
+    pub allow_empty: bool,
     /// The columns of the files that have another name in the table, or none if they are left out.
     pub columns: BTreeMap<String, Option<String>>,
 }
@@ -133,7 +141,19 @@ impl TableCopy {
             return others.try_for_each(|field| field.forbid(why)).map(|()| None);
         }
 
-        let of_files: [&Input; 5] = [&fields.mode, &fields.existing, &fields.layout, &fields.skip, &fields.shards];
+        let is_between = exports && loads;
+        if is_between && fields.mode.get()? == Mode::Check {
+            from.since.forbid("a check compares all rows; remove `since`, or select some rows with a `query`")?;
+        } else {
+            fields
+                .mode
+                .forbid("only `mode: check` applies to tables, and only between two databases; remove `mode`")?;
+        }
+        if !is_between && loads {
+            to.deleted.forbid("`deleted` needs a database as the source; to load a complete file, use `replace`")?;
+        }
+
+        let of_files: [&Input; 4] = [&fields.existing, &fields.layout, &fields.skip, &fields.shards];
         for field in of_files {
             field.forbid(&format!("`{}` does not apply to tables; remove it", field.name()))?;
         }
@@ -149,7 +169,6 @@ impl TableCopy {
             to.max_bad_rows.forbid("there is nowhere to store bad rows; set `bad_rows` to a directory")?;
         }
 
-        let is_between = exports && loads;
         let (files, format) = if exports { (&to.end, &to.format) } else { (&from.end, &from.format) };
         let url = from.url.as_str().filter(|_| !exports);
         let location = url.clone().or_else(|| files.path.as_str()).unwrap_or_default();
@@ -290,7 +309,13 @@ fn load(to: &TargetFields) -> Parsed<Load> {
     if replace {
         to.upsert.forbid("`replace` and `upsert` can't be used together; remove one")?;
     }
+    let deleted = to.deleted.get()?;
+    if deleted != Deleted::Keep && !to.upsert.is_given() {
+        return Err(to.deleted.invalid("`deleted` matches rows by their key; add `upsert` with the key columns"));
+    }
     Ok(Load {
+        deleted,
+        allow_empty: to.allow_empty.get()?,
         table: to.end.table.get()?,
         create: to.create.get()?,
         replace,

@@ -90,6 +90,7 @@ fn payloads_of_copies() -> Vec<Value> {
             "to": {"connection": NAME, "path": "out/", "format": written}}),
         json!({"from": {"connection": NAME, "path": "3.10", "format": read},
             "to": {"connection": DATABASE, "table": "1.10", "create": true, "upsert": ["01"],
+                "deleted": "mark", "allow_empty": true,
                 "columns": {"a": "02", "b": null}, "bad_rows": "0.10", "max_bad_rows": 3, "allow_inexact": true}}),
         json!({"from": {"connection": NAME, "path": "3.10", "format": {"type": "xlsx", "sheet": "1.10"}},
             "to": {"connection": DATABASE, "table": "1.10"}}),

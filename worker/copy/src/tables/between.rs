@@ -6,7 +6,7 @@ use crate::error::{Error, Result};
 use crate::host;
 use crate::report::Stage;
 use relais_copy_tables::{self as tables, Between, Login, RowCursor, RowRange};
-use relais_formats::{CopyTask, Export};
+use relais_formats::{CopyTask, Export, Load};
 
 pub(super) async fn run(attempt: &Attempt<'_>, source: Login, target: Login, export: &Export) -> Result<RowRange> {
     let of_target = |error: tables::Error| Error::from(error).of_target();
@@ -22,10 +22,11 @@ pub(super) async fn run(attempt: &Attempt<'_>, source: Login, target: Login, exp
     let created = host::blocking(move || copy.create_table().map(|statement| (statement, copy)));
     let (statement, copy) = created.await.map_err(of_target)?;
     if statement.is_some_and(|statement| !attempt.note_new_table(statement)) {
-        return Ok(copy.range());
+        return Ok(copy.outcome().range);
     }
 
-    let (loader, range) = attempt.timed(Stage::Write, host::blocking(move || copy.load())).await.map_err(of_target)?;
+    let (loader, outcome) =
+        attempt.timed(Stage::Write, host::blocking(move || copy.load())).await.map_err(of_target)?;
     match loader {
         Some(loader) => {
             Transaction::of(loader).commit(attempt).await?;
@@ -33,7 +34,22 @@ pub(super) async fn run(attempt: &Attempt<'_>, source: Login, target: Login, exp
         }
         None => _ = attempt.report.borrow_mut().warnings.insert(ALREADY_LOADED),
     }
-    Ok(range)
+    attempt.verification.replace(outcome.verification);
+    Ok(outcome.range)
+}
+
+/// Compares the rows instead of copying them.
+pub(super) async fn check(
+    attempt: &Attempt<'_>,
+    source: Login,
+    target: Login,
+    export: &Export,
+    load: &Load,
+) -> Result<()> {
+    let (export, load) = (export::expanded(attempt, export, &source)?, load.clone());
+    let checked = host::blocking(move || tables::check(&source, &export, &target, &load, &export::scratch_file));
+    attempt.verification.replace(Some(attempt.timed(Stage::Read, checked).await?));
+    Ok(())
 }
 
 fn cursor_of(task: &CopyTask) -> Option<RowCursor> {
@@ -44,5 +60,6 @@ fn cursor_of(task: &CopyTask) -> Option<RowCursor> {
         boundary: task.seen.clone(),
         name: task.cursor.as_ref().map(|cursor| cursor.name.clone()).unwrap_or_default(),
         batch: task.cursor.as_ref().and_then(|cursor| cursor.batch.clone()),
+        has_consumers: task.cursor.as_ref().is_some_and(|cursor| cursor.has_consumers),
     })
 }

@@ -3,12 +3,13 @@
 
 use crate::database::{Login, Session};
 use crate::error::{Error, Result};
-use crate::export::{Exporter, PartFile, RowRange};
+use crate::export::{Exported, Exporter, PartFile, RowRange};
 use crate::load::{LoadJob, Loader, Mark, NewTable};
-use crate::row::Column;
+use crate::row::Type;
 use crate::tally::Tally;
+use crate::verify::{Findings, History, Verification, Verifier};
 use parking_lot::Mutex;
-use relais_formats::{Batch, Commit, Export, Leftover, Load, TableCopy, ambiguous_loss};
+use relais_formats::{Batch, Commit, DELETED_AT, Database, Deleted, Export, Leftover, Load, TableCopy, ambiguous_loss};
 use std::fs::File;
 use std::sync::Arc;
 
@@ -29,6 +30,8 @@ pub struct RowCursor {
     pub name: String,
     /// Set if the rows are tracked until later steps have processed them.
     pub batch: Option<Batch>,
+    /// Whether a later step of the run could read the table, and so could also empty it.
+    pub has_consumers: bool,
 }
 
 /// The rows that a cursor has in the target.
@@ -63,9 +66,24 @@ pub struct Between {
     start: Option<String>,
     /// The boundary of that mark. It is `None` if this run can't store one.
     boundary: Option<String>,
+    cursor_name: String,
+    /// Set for a direct upsert with a cursor: its row, and what that has.
+    history: Option<(Mark, History)>,
+    /// Whether the table has rows to compare.
+    has_rows: bool,
+    /// When the source was read, in seconds since 1970.
+    now: i64,
     files: Vec<PartFile>,
-    columns: Vec<Column>,
-    range: RowRange,
+    exported: Exported,
+}
+
+/// What a copy has done.
+#[derive(Default)]
+pub struct Outcome {
+    /// The rows that it has read.
+    pub range: RowRange,
+    /// Set if it has compared the table with the source.
+    pub verification: Option<Verification>,
 }
 
 impl Between {
@@ -80,7 +98,8 @@ impl Between {
         cursor: Option<RowCursor>,
         tally: Arc<Tally>,
     ) -> Result<Self> {
-        let (load, mut session) = (spec.load().expect("the target is a table").clone(), target.connect()?);
+        let (load, mut session) =
+            (spec.load().expect("the target is a table").clone(), target.connect_for_load(!job.dry_run)?);
         let is_missing = match session.describe_target(&load.table) {
             Err(Error::Fatal(_)) if load.create => true,
             described => described.map(|_| false)?,
@@ -92,13 +111,9 @@ impl Between {
         {
             // The rows below the mark were dropped with their table. Those of a staging table were merged before.
             if is_missing && !job.dry_run && job.commit == Commit::Step && mark.read(&mut *session)?.is_some() {
-                if cursor.mark.is_some() {
-                    session.begin_writing()?;
-                    mark.write(&mut *session, AT_START)?;
-                    session.execute("COMMIT")?;
-                } else {
-                    mark.delete(&mut *session)?;
-                }
+                session.begin_writing()?;
+                mark.write(&mut *session, AT_START)?;
+                session.execute("COMMIT")?;
             }
             let before = mark.read(&mut *session)?;
             let owner = if job.commit == Commit::Step { &cursor.key } else { &cursor.key_of_range };
@@ -128,13 +143,52 @@ impl Between {
             }
         }
 
-        let (files, columns, range) = (Vec::new(), Vec::new(), RowRange::default());
-        let mut copy =
-            Self { target, spec, load, job, tally, stored, new_batch: None, start, boundary, files, columns, range };
+        let table = session.quote_table(&load.table);
+        let may_compare = !load.upsert.is_empty() && (cursor.is_some() || load.deleted != Deleted::Keep);
+        let mut copy = Self {
+            has_rows: may_compare && !is_missing && session.has_rows(&table)?,
+            cursor_name: cursor.as_ref().map(|cursor| cursor.name.clone()).unwrap_or_default(),
+            target,
+            spec,
+            load,
+            job,
+            tally,
+            stored,
+            new_batch: None,
+            start,
+            boundary,
+            history: None,
+            now: 0,
+            files: Vec::new(),
+            exported: Exported::default(),
+        };
         if let Some(cursor) = cursor {
+            copy.read_history(&mut *session, &cursor)?;
             copy.join_batch(&mut *session, cursor, is_missing)?;
         }
         Ok(copy)
+    }
+
+    /// Starts over if somebody has emptied the table of a direct upsert.
+    fn read_history(&mut self, session: &mut dyn Session, cursor: &RowCursor) -> Result<()> {
+        let is_direct = !self.load.upsert.is_empty() && self.job.commit == Commit::Step;
+        let Some(stored) = self.stored.as_ref().filter(|_| is_direct) else { return Ok(()) };
+        let row = stored.mark.with_key(&format!("{} verified", cursor.key));
+        let parse = |text: String| serde_json::from_str::<History>(&text).map_err(|_| unreadable(&text));
+        let known = row.read(session)?.map(parse).transpose()?;
+
+        let has_loaded_rows = stored.before.is_some() && known.as_ref().is_none_or(|known| known.rows > 0);
+        let mut history = known.unwrap_or_default();
+        // A procedure may empty a staging table after each merge. Only rows that outlast a successful run rule that out.
+        let was_consumed = cursor.batch.as_ref().is_some_and(|batch| batch.leftover.is_none());
+        history.keeps_rows |= self.has_rows && has_loaded_rows && was_consumed;
+
+        if !self.has_rows && has_loaded_rows && (history.keeps_rows || !cursor.has_consumers) {
+            (self.start, self.boundary) = (None, Some(String::new()));
+            history = History::default();
+        }
+        self.history = Some((row, history));
+        Ok(())
     }
 
     /// Goes back to the start of the batch if its rows were removed before any step had processed them.
@@ -176,6 +230,12 @@ impl Between {
         now: i64,
         create: &(dyn Fn() -> Result<File> + Sync),
     ) -> Result<()> {
+        let history = self.history.as_ref().map(|(_, history)| history);
+        let verifier = match self.has_rows {
+            true => Verifier::new(&mut *self.target.connect()?, &self.target, (export, &self.load), history, now)?,
+            false => None,
+        };
+
         let export = &export.clone().continued_at(self.start.clone());
         let files = Mutex::new(Vec::new());
         let deliver = &|file| {
@@ -189,6 +249,7 @@ impl Between {
             spec,
             export,
             boundary,
+            cursor: &self.cursor_name,
             needs_file: false,
             now,
             memory: 0,
@@ -196,25 +257,33 @@ impl Between {
             create,
             deliver,
         };
-        (self.range, self.columns) = exporter.run_with_columns()?;
+        self.exported = exporter.run_with(verifier.as_ref())?;
+        self.now = now;
         self.files = files.into_inner();
         self.files.sort_by_key(|file| file.part);
         Ok(())
     }
 
-    /// Returns the range of the rows that were read.
+    /// Returns what the export has found.
     #[must_use]
-    pub fn range(&self) -> RowRange {
-        self.range.clone()
+    pub fn outcome(&self) -> Outcome {
+        let verification = self.exported.findings.as_ref().map(Findings::report);
+        Outcome { range: self.exported.range.clone(), verification }
     }
 
-    /// Creates the table if it is missing and the copy may do that. Returns the statement.
+    /// Creates the table or its new columns, if they are missing and the copy may do that. Returns the statement.
     ///
     /// # Errors
-    /// If the database refuses the table.
+    /// If the database refuses the statement.
     pub fn create_table(&self) -> Result<Option<String>> {
-        let table = NewTable::of(&self.target, &self.load, !self.job.dry_run)?;
-        table.map(|table| table.create(self.columns.clone())).transpose()
+        let Exported { columns, added_columns, native_types, .. } = &self.exported;
+        let mut columns = columns.clone();
+        for column in columns.iter_mut().filter(|_| matches!(self.target.database, Database::Postgres(_))) {
+            if let Some(name) = native_types.get(&column.name) {
+                column.kind = Type::Native(name.clone());
+            }
+        }
+        NewTable::create_or_extend(&self.target, &self.load, !self.job.dry_run, columns, added_columns)
     }
 
     /// Inserts the rows, and leaves the commit to the caller. If an earlier attempt has committed, this returns no
@@ -222,21 +291,24 @@ impl Between {
     ///
     /// # Errors
     /// Those of [`Loader::begin`] and [`Loader::load`].
-    pub fn load(self) -> Result<(Option<Loader>, RowRange)> {
+    pub fn load(mut self) -> Result<(Option<Loader>, Outcome)> {
+        let range = &self.exported.range;
         let read = self.tally.take_rows() + self.tally.bad_rows();
-        if self.stored.is_some() && self.range.to.is_none() && read > 0 && self.load.upsert.is_empty() {
+        if self.stored.is_some() && range.to.is_none() && read > 0 && self.load.upsert.is_empty() {
             let why = "no row has a value in the `since` column yet, so the next run would copy these rows again; use `upsert`";
             return Err(Error::Fatal(why.to_owned()));
         }
         let begun = Loader::begin(&self.target, self.spec.clone(), self.load.clone(), &self.job, self.tally.clone())?;
-        let Some(mut loader) = begun else { return Ok((None, self.committed_range()?)) };
+        let Some(mut loader) = begun else {
+            return Ok((None, Outcome { range: self.committed_range()?, verification: None }));
+        };
 
         if let Some(Stored { mark, before, last_range, boundary, boundary_before }) = &self.stored {
-            let RowRange { from, to, .. } = &self.range;
+            let RowRange { from, to, .. } = range;
             loader.check_mark(mark, before.as_deref())?;
             loader.check_mark(boundary, boundary_before.as_deref())?;
-            if self.range.boundary != *boundary_before {
-                loader.write_mark(boundary, self.range.boundary.as_deref().unwrap_or_default())?;
+            if range.boundary != *boundary_before {
+                loader.write_mark(boundary, range.boundary.as_deref().unwrap_or_default())?;
             }
             loader.write_mark(last_range, &serde_json::json!([self.job.receipt, from, to]).to_string())?;
             if let (Commit::Step, Some(to)) = (self.job.commit, to) {
@@ -248,13 +320,36 @@ impl Between {
             loader.write_mark(row, &serde_json::json!([batch_key, self.start]).to_string())?;
         }
 
-        self.files.into_iter().try_for_each(|part| loader.load(None, &[], part.file))?;
+        let findings = self.exported.findings.as_ref();
+        if let Some(removal) = findings.and_then(|findings| findings.removal.as_ref()).filter(|_| !self.job.dry_run) {
+            removal.run(loader.session(), &self.load)?;
+        }
+        loader.has_repairs = findings.is_some_and(Findings::has_repairs);
+
+        // A row that returns to the source is no longer deleted.
+        let unmarked = Vec::from_iter((self.load.deleted == Deleted::Mark).then(|| (DELETED_AT.to_owned(), None)));
+        std::mem::take(&mut self.files).into_iter().try_for_each(|part| loader.load(None, &unmarked, part.file))?;
+        self.write_history(&mut loader)?;
         match self.tally.rows() + self.tally.bad_rows() {
-            arrived if arrived == read => Ok((Some(loader), self.range)),
+            arrived if arrived == read => Ok((Some(loader), self.outcome())),
             arrived => Err(Error::Failed(format!(
                 "{read} rows were read, but {arrived} reached the destination; check the node's disk"
             ))),
         }
+    }
+
+    fn write_history(&self, loader: &mut Loader) -> Result<()> {
+        let Some((row, before)) = &self.history else { return Ok(()) };
+        let mut history = History { rows: before.rows + self.tally.rows(), ..before.clone() };
+        if let Some(findings) = &self.exported.findings {
+            (history.compared_at, history.rows) = (self.now, findings.rows);
+            history.tried.clone_from(&findings.set_aside);
+            history.tried.extend(findings.attempts.iter().filter(|_| self.tally.bad_rows() > 0));
+        } else if !self.has_rows {
+            // An empty table has just got all its rows.
+            history.compared_at = self.now;
+        }
+        loader.write_mark(row, &serde_json::json!(history).to_string())
     }
 
     /// The attempt that has left the receipt may have read fewer rows than this one. If its range is gone, the cursor stays.
@@ -268,7 +363,7 @@ impl Between {
         if receipt != self.job.receipt {
             return Ok(unmoved);
         }
-        Ok(RowRange { from, to, boundary: stored.boundary.read(session)?, warnings: self.range.warnings.clone() })
+        Ok(RowRange { from, to, boundary: stored.boundary.read(session)?, warning: None })
     }
 }
 

@@ -15,13 +15,13 @@ mod sqlite;
 mod tls;
 
 use crate::answer::Answer;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::row::{Column, Row, Type};
 use crate::tally::Tally;
 use jiff::tz::TimeZone;
 use relais_formats::statement::{Dialect, Statement};
 use relais_formats::{Database, Export, Relation};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A server rolls back a load that is silent for so long. That frees the locks of an attempt whose node is lost.
@@ -47,24 +47,35 @@ impl Login {
         self.connect()?.test()
     }
 
+    /// Like [`Login::connect`], but fails in a way that a retry can outlast if the server is a standby.
+    pub(crate) fn connect_for_load(&self, writes: bool) -> Result<Box<dyn Session>> {
+        let mut session = self.connect()?;
+        if writes && session.is_standby()? {
+            let why =
+                "the server is a read-only standby; retry once the switchover has finished, or connect to the primary";
+            return Err(Error::Failed(why.to_owned()));
+        }
+        Ok(session)
+    }
+
     pub(crate) fn connect(&self) -> Result<Box<dyn Session>> {
         match &self.database {
             #[cfg(feature = "postgres")]
             Database::Postgres(server) => Ok(Box::new(postgres::Postgres::connect(server, self)?)),
             #[cfg(not(feature = "postgres"))]
-            Database::Postgres(_) => Err(crate::Error::not_built("postgres")),
+            Database::Postgres(_) => Err(Error::not_built("postgres")),
             #[cfg(feature = "mysql")]
             Database::Mysql(server) => Ok(Box::new(mysql::Mysql::connect(server, self)?)),
             #[cfg(not(feature = "mysql"))]
-            Database::Mysql(_) => Err(crate::Error::not_built("mysql")),
+            Database::Mysql(_) => Err(Error::not_built("mysql")),
             #[cfg(feature = "mssql")]
             Database::Mssql(server) => Ok(Box::new(mssql::Mssql::connect(server, self)?)),
             #[cfg(not(feature = "mssql"))]
-            Database::Mssql(_) => Err(crate::Error::not_built("mssql")),
+            Database::Mssql(_) => Err(Error::not_built("mssql")),
             #[cfg(feature = "sqlite")]
             Database::Sqlite(path) => Ok(Box::new(sqlite::Sqlite::open(path, self.timeout)?)),
             #[cfg(not(feature = "sqlite"))]
-            Database::Sqlite(_) => Err(crate::Error::not_built("sqlite")),
+            Database::Sqlite(_) => Err(Error::not_built("sqlite")),
         }
     }
 }
@@ -80,6 +91,15 @@ pub(crate) struct Target {
     pub(crate) key: Vec<String>,
     /// The quoted columns that an upsert updates.
     pub(crate) updated: Vec<String>,
+}
+
+/// Describes the writing transactions of a server by their ids, which grow over time.
+#[derive(Clone, Copy)]
+pub(crate) struct OpenTransactions {
+    /// The oldest one that has been open for a while.
+    pub(crate) oldest: Option<u64>,
+    /// All transactions that begin later have at least this id.
+    pub(crate) horizon: u64,
 }
 
 /// Which other tables inherit from a table. Partitions don't count: their rows are the table's own.
@@ -154,6 +174,22 @@ pub(crate) trait Session: Statements + Send {
     fn execute(&mut self, sql: &str) -> Result<()>;
     /// Returns the columns of a query.
     fn describe(&mut self, query: &str) -> Result<Vec<Column>>;
+    /// Returns the types of a query's columns that only the same kind of database can keep.
+    fn native_types(&mut self, _query: &str) -> Result<BTreeMap<String, String>> {
+        Ok(BTreeMap::new())
+    }
+    /// Returns whether the server is a standby, if its errors wouldn't count as temporary anyway.
+    fn is_standby(&mut self) -> Result<bool> {
+        Ok(false)
+    }
+    /// Returns whether the server may lag behind another one.
+    fn is_replica(&mut self) -> Result<bool> {
+        self.is_standby()
+    }
+    /// Returns `None` if the server doesn't tell. Call it outside of a transaction.
+    fn open_transactions(&mut self) -> Result<Option<OpenTransactions>> {
+        Ok(None)
+    }
     /// Begins a transaction that can only read, and sees one state of the database.
     fn begin_reading(&mut self, relation: &Relation) -> Result<()>;
     /// Returns the rows to export, with the values of `params` written so that this session can't misread them.

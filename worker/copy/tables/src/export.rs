@@ -1,25 +1,38 @@
 //! Writes the rows of a table or a query to local files. Each part has a connection and a thread of its own.
 
 mod boundary;
-mod selection;
+mod columns;
+mod digest;
+mod fingerprint;
+mod late_rows;
+mod reach;
+mod row_versions;
+mod since;
+mod window;
 
-use crate::database::{Login, Session};
+use crate::database::{Login, OpenTransactions, Session};
 use crate::error::{Error, Result};
 use crate::format::{self, Writer};
 use crate::row::{Column, Row};
+use crate::selection::Selection;
 use crate::tally::Tally;
 use crate::time::Moment;
+use crate::verify::{Findings, Progress, Verifier};
 pub use boundary::position_name;
 use relais_formats::{Database, Direction, Export, FileType, Relation, TableCopy};
-pub use selection::RowRange;
-use selection::{Overlap, Selection, Since, Slice};
+pub use since::RowRange;
+use since::{Increment, Since};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::sync::OnceLock;
+use window::Window;
 
 const LOSES_OFFSET: &str = "would lose its time zone offset in Parquet (set `allow_inexact` to write the time in UTC, \
      or cast the column to varchar to keep the offset)";
 /// A part reports its rows in steps, so that the threads don't compete for the counter.
 const TALLY_STEP: u64 = 1_024;
+
+type Parts = (Vec<Box<dyn Session>>, Vec<String>);
 
 /// One attempt of an export.
 pub struct Exporter<'a> {
@@ -31,6 +44,8 @@ pub struct Exporter<'a> {
     pub export: &'a Export,
     /// The boundary that the last run returned, or an empty text. It is `None` if the caller can't store one.
     pub boundary: Option<&'a str>,
+    /// The cursor's name, for errors.
+    pub cursor: &'a str,
     /// Whether a run without rows delivers an empty file, so that readers find the columns.
     pub needs_file: bool,
     /// The seconds since 1970.
@@ -55,10 +70,24 @@ pub struct PartFile {
     pub file: File,
 }
 
+/// What a copy into a database needs to know about its export.
+#[derive(Default)]
+pub(crate) struct Exported {
+    pub(crate) range: RowRange,
+    pub(crate) columns: Vec<Column>,
+    /// The columns that the last run didn't have.
+    pub(crate) added_columns: Vec<String>,
+    /// The types that the same kind of database can keep, by column.
+    pub(crate) native_types: BTreeMap<String, String>,
+    /// Set if the destination was compared with the source.
+    pub(crate) findings: Option<Findings>,
+}
+
 /// What the parts of an export have in common.
 struct Shared<'a> {
     columns: &'a [Column],
-    overlap: &'a Overlap,
+    window: Option<&'a Window>,
+    findings: Option<&'a Findings>,
     parts: usize,
     /// The first error, which stops the other parts.
     failure: &'a OnceLock<Error>,
@@ -70,42 +99,119 @@ impl Exporter<'_> {
     /// # Errors
     /// If the database or a file fails, a type does not fit the format, or a bad row may not be put aside.
     pub fn run(&self) -> Result<RowRange> {
-        self.run_with_columns().map(|(range, _)| range)
+        self.run_with(None).map(|exported| exported.range)
     }
 
-    pub(crate) fn run_with_columns(&self) -> Result<(RowRange, Vec<Column>)> {
+    /// With a verifier, the export includes the rows that the destination lacks.
+    pub(crate) fn run_with(&self, verifier: Option<&Verifier>) -> Result<Exported> {
         let mut first = self.login.connect()?;
+        let has_window = self.export.since.is_some() && self.boundary.is_some();
+        let is_verified = verifier.is_some_and(Verifier::compares_versions);
+        let open = if has_window && !is_verified { first.open_transactions()? } else { None };
+
         first.begin_reading(&self.export.relation)?;
         let relation = first.relation_of(self.export)?;
         let mut selection = Selection::of(&mut *first, &relation)?;
         let columns = &selection.columns.clone();
         // This refuses types before the database does any work.
         let empty = self.begin_file(columns, 1)?;
-        let is_sqlite = matches!(self.login.database, Database::Sqlite(_));
-        let (mut range, mut overlap) = match &self.export.since {
-            Some(column) => {
-                let key = match &self.export.relation {
-                    Relation::Table(table) => first.primary_key(table)?,
-                    Relation::Query(_) => Vec::new(),
-                };
-                let since = Since {
-                    column,
-                    after: self.export.after.as_deref(),
-                    lookback: self.export.lookback,
-                    now: self.now,
-                    takes_text: is_sqlite,
-                    boundary: self.boundary,
-                    written_query: self.written_query(),
-                    key,
-                    upserts: self.spec.load().is_some_and(|load| !load.upsert.is_empty()),
-                };
-                selection.keep_new(&mut *first, &since, self.tally)?
-            }
-            None => Default::default(),
+        let may_create = self.spec.load().is_some_and(|load| load.create);
+        let native_types = if may_create { first.native_types(&selection.query(None))? } else { BTreeMap::new() };
+
+        let since = self.since(&mut *first, is_verified, open)?;
+        let increment = since.as_ref().map(|since| since.plan(&mut selection, &mut *first)).transpose()?;
+        let Increment { mut range, window, is_source_behind } = increment.unwrap_or_default();
+        let added_columns = window.as_ref().map(|window| window.added_columns.clone()).unwrap_or_default();
+
+        let progress = Progress {
+            start: range.from.as_deref().filter(|_| window.is_some()),
+            mark: range.to.as_deref(),
+            has_new_columns: !added_columns.is_empty(),
+            may_be_outdated: is_source_behind && window.as_ref().is_some_and(|window| window.has_late_rows),
         };
+        let findings = verifier.map(|verifier| verifier.run(&mut *first, &selection, &progress, self.create));
+        let findings = findings.transpose()?.flatten();
+
+        // A repair can be anywhere in the table.
+        let lower_bound = window.as_ref().and_then(|window| window.lower_bound.as_deref());
+        if let Some((since, lower)) =
+            since.zip(lower_bound).filter(|_| !findings.as_ref().is_some_and(Findings::has_repairs))
+        {
+            selection.require(since.range(&selection, &*first, Some(lower), None)?);
+        }
+
+        let (sessions, queries) = self.parts(first, &selection)?;
+        let failure = OnceLock::new();
+        let shared = &Shared {
+            columns,
+            window: window.as_ref(),
+            findings: findings.as_ref(),
+            parts: queries.len(),
+            failure: &failure,
+        };
+        std::thread::scope(|scope| {
+            for (part, (mut session, query)) in sessions.into_iter().zip(queries).enumerate() {
+                scope.spawn(move || {
+                    if let Err(error) = self.write_part(&mut *session, &query, part, shared) {
+                        let _ = shared.failure.set(error);
+                    }
+                });
+            }
+        });
+        failure.get().cloned().map_or(Ok(()), Err)?;
+        range.boundary = window.map(Window::into_boundary).transpose()?;
+
+        // If all rows are bad, the job fails. An empty file must not replace the last export then.
+        if self.tally.rows() == 0 && self.tally.bad_rows() == 0 && (self.export.after.is_none() || self.needs_file) {
+            (self.deliver)(PartFile { part: 0, number: 0, file: empty.finish()? })?;
+        }
+        Ok(Exported { range, columns: selection.columns, added_columns, native_types, findings })
+    }
+
+    fn is_sqlite(&self) -> bool {
+        matches!(self.login.database, Database::Sqlite(_))
+    }
+
+    fn since(
+        &self,
+        session: &mut dyn Session,
+        is_verified: bool,
+        open: Option<OpenTransactions>,
+    ) -> Result<Option<Since<'_>>> {
+        let Some(column) = &self.export.since else { return Ok(None) };
+        let key = match &self.export.relation {
+            Relation::Table(table) => session.primary_key(table)?,
+            Relation::Query(_) => Vec::new(),
+        };
+
+        // `self.export` has the values of this run.
+        let (Direction::Export(written) | Direction::Between(written, _)) = &self.spec.direction else {
+            return Ok(None);
+        };
+        let renamed = self.spec.load().into_iter().flat_map(|load| &load.columns);
+        Ok(Some(Since {
+            column,
+            after: self.export.after.as_deref(),
+            first_after: written.after.as_deref(),
+            lookback: self.export.lookback,
+            now: self.now,
+            takes_text: self.is_sqlite(),
+            boundary: self.boundary,
+            cursor: self.cursor,
+            written_query: if let Relation::Query(query) = &written.relation { query } else { "" },
+            key,
+            left_out: renamed.filter(|(_, new)| new.is_none()).map(|(name, _)| name.to_lowercase()).collect(),
+            upserts: self.spec.load().is_some_and(|load| !load.upsert.is_empty()),
+            is_verified,
+            open,
+        }))
+    }
+
+    /// Returns a session and a query for each part.
+    fn parts(&self, mut first: Box<dyn Session>, selection: &Selection) -> Result<Parts> {
         let snapshot = if self.export.split.is_some() { first.share_snapshot()? } else { None };
         // Parts with separate snapshots would miss or repeat a row that moves between them.
-        let can_split = snapshot.is_some() || (self.spec.allow_inexact && !is_sqlite);
+        let can_split = snapshot.is_some() || (self.spec.allow_inexact && !self.is_sqlite());
         let queries = match &self.export.split {
             Some((column, parts)) if can_split => selection.split(&mut *first, column, *parts)?,
             Some(_) => {
@@ -123,38 +229,8 @@ impl Exporter<'_> {
             others.push(session);
         }
 
-        let mut parts: Vec<Vec<Slice>> = queries.into_iter().map(|query| vec![Slice::whole(query)]).collect();
-        let count = parts.len();
-        parts[0].splice(..0, overlap.older.drain(..));
-        parts[count - 1].append(&mut overlap.newer);
-
-        let failure = OnceLock::new();
-        let shared = &Shared { columns, overlap: &overlap, parts: count, failure: &failure };
-        std::thread::scope(|scope| {
-            for (part, (mut session, slices)) in [first].into_iter().chain(others).zip(parts).enumerate() {
-                scope.spawn(move || {
-                    if let Err(error) = self.write_part(&mut *session, slices, part, shared) {
-                        let _ = shared.failure.set(error);
-                    }
-                });
-            }
-        });
-        failure.get().cloned().map_or(Ok(()), Err)?;
-        // If all rows are bad, the job fails. An empty file must not replace the last export then.
-        if self.tally.rows() == 0 && self.tally.bad_rows() == 0 && (self.export.after.is_none() || self.needs_file) {
-            (self.deliver)(PartFile { part: 0, number: 0, file: empty.finish()? })?;
-        }
-        range.warnings.append(&mut overlap.warnings);
-        range.boundary = overlap.into_boundary();
-        Ok((range, selection.columns))
-    }
-
-    fn written_query(&self) -> &str {
-        match &self.spec.direction {
-            Direction::Export(Export { relation: Relation::Query(query), .. })
-            | Direction::Between(Export { relation: Relation::Query(query), .. }, _) => query,
-            _ => "",
-        }
+        others.insert(0, first);
+        Ok((others, queries))
     }
 
     /// Refuses a row that can't be written as it is. Only SQL Server stores an offset, and Parquet has no place for it.
@@ -180,14 +256,8 @@ impl Exporter<'_> {
         format::writer(self.spec, columns, (self.create)()?, self.memory / parts)
     }
 
-    fn write_part(
-        &self,
-        session: &mut dyn Session,
-        slices: Vec<Slice>,
-        part: usize,
-        shared: &Shared<'_>,
-    ) -> Result<()> {
-        let Shared { columns, overlap, parts, failure } = *shared;
+    fn write_part(&self, session: &mut dyn Session, query: &str, part: usize, shared: &Shared<'_>) -> Result<()> {
+        let Shared { columns, window, findings, parts, failure } = *shared;
         let rows_max = self.spec.format.rows_per_file.map_or(u64::MAX, u64::from);
         let (mut writer, mut number, mut rows) = (self.begin_file(columns, parts)?, 0, 0);
         let finish = |writer: Box<dyn Writer>, number, rows: u64| {
@@ -212,12 +282,12 @@ impl Exporter<'_> {
             }
             Ok(())
         };
-        for mut slice in slices {
-            session.read(&slice.query.clone(), columns, &mut |row| {
-                failure.get().cloned().map_or(Ok(()), Err)?;
-                if overlap.admits(&mut slice, row) { write(row) } else { Ok(()) }
-            })?;
-        }
+        session.read(query, columns, &mut |row| {
+            failure.get().cloned().map_or(Ok(()), Err)?;
+            // The window must see every row, also one that the comparison decides on.
+            let is_new = window.is_none_or(|window| window.admits(row));
+            if findings.map_or(is_new, |findings| findings.admits(row, is_new)) { write(row) } else { Ok(()) }
+        })?;
         session.hand_over_warnings(self.tally);
         if rows > 0 { finish(writer, number, rows) } else { Ok(()) }
     }

@@ -18,21 +18,28 @@
 
 mod answer;
 mod between;
+mod check;
+mod compare;
 mod database;
 mod error;
 mod export;
 mod format;
 mod load;
 mod number;
+mod position;
 mod row;
 mod script;
+mod selection;
 mod tally;
 mod time;
+mod verify;
 
-pub use between::{Between, RowCursor};
+pub use between::{Between, Outcome, RowCursor};
+pub use check::check;
 pub use database::Login;
 pub use error::{Error, Result};
 pub use export::{Exporter, PartFile, RowRange, position_name};
 pub use load::{LoadJob, Loader, NewTable, StampCheck, known_files};
 pub use script::{Script, Stopper};
 pub use tally::Tally;
+pub use verify::Verification;

@@ -1,6 +1,6 @@
 //! Loads local files into a table, in one transaction.
 
-mod fit;
+pub(crate) mod fit;
 mod guessed_keys;
 mod loaded_files;
 mod mapping;
@@ -19,7 +19,7 @@ use crate::tally::Tally;
 use jiff::tz::TimeZone;
 use loaded_files::LoadedFiles;
 pub use loaded_files::known_files;
-use mapping::Mapping;
+pub(crate) use mapping::Mapping;
 pub(crate) use mark::Mark;
 pub use new_table::NewTable;
 use receipt::Receipt;
@@ -67,6 +67,8 @@ pub struct Loader {
     loaded_files: Option<LoadedFiles>,
     /// A staging table must become empty if nothing is new, or its old rows would be merged again.
     is_staging: bool,
+    /// Set if the rows include repairs. An earlier run may have put those aside, so they can all be bad.
+    pub(crate) has_repairs: bool,
     tally: Arc<Tally>,
 }
 
@@ -99,7 +101,7 @@ impl Loader {
     /// # Errors
     /// If the database fails, the table is missing or has no transactions, or the load would change another table.
     pub fn begin(login: &Login, spec: TableCopy, load: Load, job: &LoadJob, tally: Arc<Tally>) -> Result<Option<Self>> {
-        let (mut session, table, writes) = (login.connect()?, &load.table, !job.dry_run);
+        let (mut session, table, writes) = (login.connect_for_load(!job.dry_run)?, &load.table, !job.dry_run);
         let zone = session.zone()?;
         let mapping = Mapping::new(&mut *session, &load)?;
         if !mapping.key.is_empty() {
@@ -147,6 +149,7 @@ impl Loader {
             receipt,
             loaded_files,
             is_staging,
+            has_repairs: false,
             tally,
         }))
     }
@@ -174,6 +177,10 @@ impl Loader {
     pub fn is_table_empty(&mut self) -> Result<bool> {
         let table = self.session.quote_table(&self.load.table);
         Ok(self.load.replace || !self.session.has_rows(&table)?)
+    }
+
+    pub(crate) fn session(&mut self) -> &mut dyn Session {
+        &mut *self.session
     }
 
     /// Fails if another run has moved a mark since it was `before`.
@@ -325,13 +332,16 @@ impl Loader {
     /// # Errors
     /// If the database fails, all rows are bad, or the load would replace the table's rows with none.
     pub fn commit(&mut self) -> Result<()> {
-        if self.load.replace && !self.is_staging && self.tally.rows() == 0 {
+        if self.load.replace && !self.is_staging && !self.load.allow_empty && self.tally.rows() == 0 {
             let why = self.tally.first_problem().map(|problem| format!(" ({problem})")).unwrap_or_default();
             return Err(Error::Fatal(format!(
-                "the source has no valid rows{why}, so `replace` would empty the table; check the source"
+                "the source has no valid rows{why}, so `replace` would empty the table; check the source, or set \
+                 `allow_empty` if it can be empty"
             )));
         }
-        self.tally.check_any_good()?;
+        if !self.has_repairs {
+            self.tally.check_any_good()?;
+        }
 
         let Some(receipt) = &self.receipt else { return Ok(()) };
         receipt.fill(&mut *self.session, self.tally.rows(), self.tally.bad_rows())?;

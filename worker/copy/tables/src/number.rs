@@ -46,6 +46,17 @@ impl<'a> Number<'a> {
         self.digits().take(self.length()).skip_while(|digit| *digit == 0)
     }
 
+    /// Writes bytes that are the same for `1.50` and `15e-1`.
+    pub(crate) fn write_canonical(&self, out: &mut Vec<u8>) {
+        let start = out.len();
+        out.extend(self.significant());
+        if out.len() > start {
+            let last_place = self.exponent + self.whole.len() as i64 - self.length() as i64;
+            out.extend(last_place.to_le_bytes());
+            out.push(self.is_negative.into());
+        }
+    }
+
     /// Returns how many of `scale` places after the point the number leaves unused, or `None` if it needs more.
     pub(crate) fn spare_places(&self, scale: i32) -> Option<u32> {
         match self.length() {

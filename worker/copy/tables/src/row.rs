@@ -36,6 +36,8 @@ pub(crate) enum Type {
     Bytes,
     /// A type that only its database knows, by its name.
     Other(String),
+    /// The type for a new column of PostgreSQL, as another PostgreSQL database names it.
+    Native(String),
     /// A column of a load's table that would change some texts silently.
     Guarded(Guard),
     /// A column of a file that is not loaded.

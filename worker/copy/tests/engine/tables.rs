@@ -1,20 +1,36 @@
 //! Copies between databases and files.
 
 mod between;
+mod changed_columns;
 mod connections;
 mod exports;
 mod increments;
 mod loads;
 mod lost_rows;
+mod months;
 mod new_tables;
 mod spreadsheets;
 mod text_files;
 mod types;
 mod upserts;
+mod verified;
+mod windows;
 mod workbooks;
 
-use crate::run::{Ended, Folder};
+use crate::run::{Copy, Ended, Folder};
+use crate::servers::databases::Database;
 use serde_json::Value;
+
+/// Copies the new rows of `source` into `orders`. The destination stores the cursor, so each call continues the one before.
+fn incremental(from: &Database, to: &Database) -> Copy {
+    let mut copy = from.copy("source", to, "orders").set("from.since.column", "changed").set("to.create", true);
+    copy.task.increments_key = Some("orders".to_owned());
+    copy
+}
+
+fn upsert(from: &Database, to: &Database) -> Copy {
+    incremental(from, to).set("to.upsert", "id")
+}
 
 /// Returns the sorted numbers in the first column of all part files.
 pub(crate) fn ids(folder: &Folder) -> Vec<u32> {

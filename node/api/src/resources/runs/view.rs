@@ -344,7 +344,13 @@ struct CopyResult {
     rows: Option<u64>,
     bad_rows: Option<u64>,
     bad_rows_file: Option<String>,
+    verification: Option<Verification>,
     warning: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct Verification {
+    repaired: u64,
 }
 
 impl CopyResult {
@@ -356,13 +362,18 @@ impl CopyResult {
 
 /// Says what a successful copy has left out or warns of, which only its result would show.
 fn describe_copy(job: &Job, step: &Step) -> Option<String> {
-    let CopyResult { bad_rows, bad_rows_file, warning, .. } = CopyResult::of(job, step)?;
+    let CopyResult { bad_rows, bad_rows_file, verification, warning, .. } = CopyResult::of(job, step)?;
 
     let mut sentences = Vec::new();
     match (bad_rows, bad_rows_file) {
         (Some(1), Some(file)) => sentences.push(format!("1 bad row was set aside in {file}")),
         (Some(count), Some(file)) => sentences.push(format!("{count} bad rows were set aside in {file}")),
         _ => {}
+    }
+    match verification.map(|verification| verification.repaired) {
+        None | Some(0) => {}
+        Some(1) => sentences.push("1 row was repaired".to_owned()),
+        Some(count) => sentences.push(format!("{count} rows were repaired")),
     }
     sentences.extend(warning);
 

@@ -160,6 +160,10 @@ impl TestNode {
 
     /// Ends the running attempt of a job.
     pub(crate) fn finish(&self, id: &str, outcome: AttemptOutcome) {
+        self.finish_with(id, outcome, None);
+    }
+
+    pub(crate) fn finish_with(&self, id: &str, outcome: AttemptOutcome, result: Option<&str>) {
         let job = self.ledger.read().job(id.parse().unwrap()).unwrap();
         let failed = outcome != AttemptOutcome::Succeeded;
         self.apply(vec![Record::Finish(Box::new(Finish {
@@ -170,7 +174,7 @@ impl TestNode {
             exit_code: Some(if failed { 3 } else { 0 }),
             signal: None,
             error: failed.then(|| JobError { kind: ErrorKind::Exit, message: "exit code 3".into() }),
-            result: None,
+            result: result.map(Into::into),
             progress: Some("9 of 10".into()),
             output_tail: if outcome == AttemptOutcome::Lost { Vec::new() } else { b"tail".to_vec() },
             fields: Default::default(),

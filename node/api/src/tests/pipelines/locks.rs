@@ -306,3 +306,68 @@ async fn a_run_only_locks_tables_that_its_queue_can_reach() {
     open.sort();
     assert_eq!(open, ["main.pull", "shop-load.pull"]);
 }
+
+fn copy_into(table: &str, more: Value) -> Value {
+    let mut to = json!({"connection": "db", "table": table});
+    to.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    json!({"from": {"connection": "db", "table": "source"}, "to": to})
+}
+
+async fn start_twice(definition: Value) -> TestServer {
+    let server = with_database().await;
+    put(&server, "main", definition).await;
+    for time in ["2021-03-01T22:00:00Z", "2021-03-02T22:00:00Z"] {
+        start(&server, "main", time).await;
+    }
+    decide_all(&server);
+    server
+}
+
+#[actix_web::test]
+async fn an_upsert_takes_no_lock() {
+    let pull = json!({"copy": copy_into("orders", json!({"upsert": "id"}))});
+    let server = start_twice(json!({"steps": {"pull": pull, "models": {"needs": "pull", "run": ":"}}})).await;
+    assert_eq!(open_steps(&server), ["main.pull", "main.pull"]);
+}
+
+#[actix_web::test]
+async fn a_lock_ends_with_the_named_merge_unless_a_later_step_could_empty_the_table() {
+    for (replaces, runs_at_once) in [(true, 2), (false, 1)] {
+        let mut copy = copy_into("stage", json!({"replace": replaces}));
+        copy["from"]["since"] = json!({"column": "id"});
+        copy["cursor"] = json!({"commit": {"after": "merge"}});
+        let steps = json!({"pull": {"copy": copy}, "merge": {"needs": "pull", "run": ":"}, "report": {"needs": "merge", "run": ":"}});
+        let server = start_twice(json!({"steps": steps})).await;
+
+        finish(&server, "pull");
+        assert_eq!(open_steps(&server), ["main.merge"]);
+        finish(&server, "merge");
+        assert_eq!(open_steps(&server).len(), runs_at_once);
+    }
+}
+
+#[actix_web::test]
+async fn a_lock_covers_only_the_actual_table_once_its_name_is_known() {
+    let server = with_database().await;
+    let pull = json!({"needs": "find", "allowed_names": ["stage_*"], "copy": copy_into("stage_${{ steps.find.result }}", json!({}))});
+    put(
+        &server,
+        "main",
+        json!({"steps": {"find": {"run": ":"}, "pull": pull, "merge": {"needs": "pull", "run": ":"}}}),
+    )
+    .await;
+    start(&server, "main", "2021-03-01T22:00:00Z").await;
+    decide_all(&server);
+    for name in ["north", "south"] {
+        put(&server, name, json!({"steps": {"pull": {"copy": copy_into(&format!("stage_{name}"), json!({}))}}})).await;
+        start(&server, name, "2021-03-01T22:00:00Z").await;
+    }
+    decide_all(&server);
+    assert_eq!(open_steps(&server), ["main.find"]);
+
+    server.node.finish_with(&running(&server)[0].id.to_string(), AttemptOutcome::Succeeded, Some("\"north\""));
+    decide_all(&server);
+    let mut open = open_steps(&server);
+    open.sort();
+    assert_eq!(open, ["main.pull", "south.pull"]);
+}

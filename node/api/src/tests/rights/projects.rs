@@ -185,5 +185,4 @@ async fn a_team_can_name_the_clusters_store_without_access_to_its_connection() {
     let stored = done(&server, "lab", "PUT workflows/model", workflow("store:kept")).await;
     assert!(!stored.to_string().contains("access to"), "{stored}");
     ask(&server, "lab", "PUT workflows/model", workflow("store:elsewhere")).await.problem(403);
-
 }

@@ -31,6 +31,19 @@ fn rows(result: &Value) -> Option<String> {
     let mut text = format!("; rows: {} copied", result["rows"].as_u64()?);
     text.extend(result["bad_rows"].as_u64().filter(|count| *count > 0).map(|count| format!(", {count} bad")));
     text.extend(result["bad_rows_file"].as_str().map(|name| format!(" (in {name})")));
+    if let Some(compared) = result["verification"]["compared"].as_u64() {
+        text += &format!(", {compared} verified");
+        for (field, words) in [
+            ("repaired", "repaired"),
+            ("deleted", "no longer in the source"),
+            ("pruned", "pruned"),
+            ("newer", "newer than the source"),
+            ("set_aside", "set aside earlier"),
+        ] {
+            let count = result["verification"][field].as_u64().filter(|count| *count > 0);
+            text.extend(count.map(|count| format!(", {count} {words}")));
+        }
+    }
     // Results that 0.7.0 stored contain only the end of the range.
     if result["range"].is_null() {
         text.extend(result["high_water_mark"].as_str().map(|mark| format!(", up to {mark}")));

@@ -25,6 +25,12 @@ pub(super) struct TableOptions {
     /// Update rows that match on these columns, and insert the rest
     #[arg(long, value_name = "KEY", value_delimiter = ',', requires = "into", conflicts_with = "replace")]
     upsert: Vec<String>,
+    /// What to do with rows that the source no longer has. `mark` sets their column relais_deleted_at [default: keep]
+    #[arg(long, value_name = "ACTION", requires = "upsert", value_parser = ["keep", "remove", "mark"])]
+    deleted: Option<String>,
+    /// Let --replace accept a source without rows, and let --deleted affect half of the table or more
+    #[arg(long, requires = "into")]
+    allow_empty: bool,
     /// Load a source column into a column with a different name. Can be repeated
     #[arg(long, value_name = "OLD=NEW", requires = "into", value_parser = renaming)]
     rename_column: Vec<(String, String)>,
@@ -96,6 +102,8 @@ impl TableOptions {
         payload.set(&to.create, self.create);
         payload.set(&to.replace, self.replace);
         payload.set(&to.upsert, &self.upsert);
+        payload.set(&to.deleted, &self.deleted);
+        payload.set(&to.allow_empty, self.allow_empty);
         payload.set(&to.bad_rows, bad_rows);
         payload.set(&to.max_bad_rows, self.max_bad_rows);
         payload.set(&to.allow_inexact, self.allow_inexact);

@@ -2,10 +2,10 @@
 
 use crate::definition::links::Wait;
 use crate::definition::{Step, Workflow, params};
-use crate::expression::template::{Place, Text, replace_expressions};
-use crate::expression::{Expr, Fuel, Scope};
+use crate::expression::template::{Place, Text, paths_in, replace_expressions};
+use crate::expression::{Expr, Fuel, Scope, StepField};
 use crate::run::clock;
-use crate::run::state::Source;
+use crate::run::state::{Progress, Source, StepState, result_of};
 use crate::run::versions::Versions;
 use relais_core::ledger::Ledger;
 use relais_protocol::access::document::{Document, DocumentKind};
@@ -123,7 +123,7 @@ pub(crate) enum Mode {
 }
 
 /// The locks that a run needs.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Locks {
     pub(super) modes: BTreeMap<Resource, Mode>,
     /// The names under which version 0.8 knows the same locks.
@@ -140,7 +140,7 @@ impl Locks {
             return locks;
         }
 
-        let known = Known::of(workflow, run);
+        let known = Known::of(source, workflow, run);
         // Two parents that shared a table would each block the other's children.
         let weakest = if calls_children { Mode::Exclusive } else { Mode::Shared };
         locks.add_loads(source, workflow, run, &known, weakest);
@@ -164,7 +164,7 @@ impl Locks {
         let has_deferred_commit = workflow.loads().any(|load| load.copy.defers_commit());
         let is_restarted = run.rerun > 0 && super::undisturbed_since(run) == run.rerun;
 
-        for load in workflow.loads() {
+        for load in workflow.loads().filter(|load| load.copy.takes_lock()) {
             let (step, target) = (load.step, &load.copy.target);
             let [connection, path, table] =
                 [&target.connection, &target.path, &target.table].map(|text| known.plain(text));
@@ -212,8 +212,11 @@ impl Locks {
                 let Some(spec) = source.ledger().workflow(&name).map(|stored| stored.job.clone()) else { continue };
                 let Ok(workflow) = versions.of(source, &spec) else { continue };
 
-                let known = Known { names: vec![("vars", workflow.vars.clone())] };
-                for load in workflow.loads().filter(|load| load.copy.is_load() && !load.has_consumers()) {
+                let known = Known { names: vec![("vars", workflow.vars.clone())], results: BTreeMap::new() };
+                for load in workflow
+                    .loads()
+                    .filter(|load| load.copy.is_load() && load.copy.takes_lock() && !load.has_consumers())
+                {
                     let target = &load.copy.target;
                     self.add_table(source, &known, load.step, [&target.connection, &target.table], Mode::Exclusive);
                 }
@@ -262,6 +265,12 @@ impl Locks {
         self.modes.is_empty()
     }
 
+    /// Returns whether a table's name isn't known yet.
+    pub(crate) fn has_patterns(&self) -> bool {
+        let is_pattern = |resource: &Resource| matches!(resource, Resource::Table { connection, name, .. } if connection.contains(ANY) || name.contains(ANY));
+        self.modes.keys().any(is_pattern)
+    }
+
     pub(crate) fn has_exclusive(&self) -> bool {
         self.modes.values().any(|mode| *mode != Mode::Shared)
     }
@@ -285,30 +294,57 @@ impl Locks {
     }
 }
 
-/// The values that expressions can read before a run's first step.
+/// The values that a run's expressions can already read.
 struct Known {
     names: Vec<(&'static str, Json)>,
+    /// The results that the names of loaded tables depend on.
+    results: BTreeMap<StepField, Json>,
 }
 
 impl Known {
-    fn of(workflow: &Workflow, run: &Job) -> Self {
+    fn of(source: &impl Source, workflow: &Workflow, run: &Job) -> Self {
         let values = params::carried_over(&workflow.params, &params::stored(&run.spec));
         let values = values.and_then(|values| params::complete(&workflow.params, &values));
 
         let mut names = vec![("vars", workflow.vars.clone()), ("run", clock::fields(run, workflow, true))];
         names.extend(values.map(|values| ("params", values)));
-        Self { names }
+        Self { names, results: Self::results(source, workflow, run) }
+    }
+
+    fn results(source: &impl Source, workflow: &Workflow, run: &Job) -> BTreeMap<StepField, Json> {
+        let mut read = BTreeSet::new();
+        for load in workflow.loads().filter(|load| load.copy.is_load() && load.copy.takes_lock()) {
+            let names = [&load.copy.target.connection, &load.copy.target.table].map(|text| Json::from(text.as_str()));
+            if names.iter().any(|name| !paths_in(name).is_empty()) {
+                let texts = names.into_iter().chain(load.step.own.for_each.given_json());
+                read.extend(
+                    texts
+                        .flat_map(|text| paths_in(&text))
+                        .filter(|path| path[0] == "steps")
+                        .filter_map(|path| path.get(1).cloned()),
+                );
+            }
+        }
+
+        let result = |name: String| {
+            let step = &workflow.steps[workflow.position(&name).ok()?];
+            let has_succeeded = StepState::read(&source.ledger(), run, step).progress == Progress::Succeeded;
+            let value = (has_succeeded && !step.has_list()).then(|| result_of(source, run, step))?.ok()?;
+            Some((StepField { step: name, field: "result".to_owned() }, value))
+        };
+        read.into_iter().filter_map(result).collect()
     }
 
     /// Fills in the expressions that read nothing but `names` and the item. An expression with an error stays as it is, and
     /// its step reports the error.
-    fn fill(names: &[(&'static str, Json)], text: &str, place: Place, item: Option<(usize, &Json)>) -> Json {
+    fn fill(&self, names: &[(&'static str, Json)], text: &str, place: Place, item: Option<(usize, &Json)>) -> Json {
         let is_unknown = |part: &Expr| match part {
             Expr::Name(name) if name == "item" || name == "index" => item.is_none(),
             Expr::Name(name) => names.iter().all(|(known, _)| known != name),
-            other => matches!(other, Expr::Step(_)),
+            Expr::Step(field) => !self.results.contains_key(field),
+            _ => false,
         };
-        let scope = Scope { names, steps: &BTreeMap::new(), item, fuel: &Fuel::default() };
+        let scope = Scope { names, steps: &self.results, item, fuel: &Fuel::default() };
         let filled = Text::parse(text, place).and_then(|text| text.with_known(|one| !one.has(is_unknown), scope));
         filled.unwrap_or_else(|_| text.into())
     }
@@ -316,17 +352,17 @@ impl Known {
     /// Fills in only parameters and variables.
     fn plain(&self, text: &str) -> String {
         let names: Vec<_> = self.names.iter().filter(|(name, _)| *name != "run").cloned().collect();
-        Self::fill(&names, text, Place::Text, None).as_str().unwrap_or_default().into_owned()
+        self.fill(&names, text, Place::Text, None).as_str().unwrap_or_default().into_owned()
     }
 
     /// Fills in some texts once for each item of a step, or just once if its items aren't known yet.
     fn for_each_item<const N: usize>(&self, step: &Step, texts: [&str; N]) -> BTreeSet<[String; N]> {
         let fill_all = |item: Option<(usize, &Json)>| {
-            texts.map(|text| Self::fill(&self.names, text, Place::Text, item).as_str().unwrap_or_default().into_owned())
+            texts.map(|text| self.fill(&self.names, text, Place::Text, item).as_str().unwrap_or_default().into_owned())
         };
 
         let written = step.own.for_each.given_json().unwrap_or_default();
-        let list = written.as_str().map_or(written.clone(), |text| Self::fill(&self.names, &text, Place::Json, None));
+        let list = written.as_str().map_or(written.clone(), |text| self.fill(&self.names, &text, Place::Json, None));
         if list.is_list() && list.count() <= ITEMS_MAX {
             list.items().enumerate().map(|(index, item)| fill_all(Some((index, &item)))).collect()
         } else {

@@ -130,6 +130,10 @@ impl Session for Mysql {
         Ok(self.driver.run(self.connection.prep(query))?.columns().iter().map(column).collect())
     }
 
+    fn is_replica(&mut self) -> Result<bool> {
+        self.has_rows("DUAL WHERE @@read_only")
+    }
+
     fn begin_reading(&mut self, relation: &Relation) -> Result<()> {
         zone::prepare_export(self, relation)?;
         // The export reads nothing while it waits for a slow store.

@@ -4,11 +4,12 @@
 //! one. The driver keeps some to look up the types of a query, which is why a load reads its types from the catalog.
 
 mod reports;
+mod snapshot;
 mod statements;
 mod upsert;
 
 use super::network::Driver;
-use super::{Heirs, Login, SILENCE_MAX_SECONDS, Session, Target, tls};
+use super::{Heirs, Login, OpenTransactions, SILENCE_MAX_SECONDS, Session, Target, tls};
 use crate::error::{Error, Result};
 use crate::row::{Column, Guard, Row, Type};
 use crate::time::MICROSECOND_DIGITS;
@@ -20,7 +21,7 @@ use relais_formats::statement::Dialect;
 use relais_formats::statement::names::{POSTGRES_BYTES_MAX, too_long_for_postgres};
 use relais_formats::{DatabaseServer, Relation, Tls};
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::time::Duration;
@@ -146,8 +147,22 @@ impl Session for Postgres {
         Ok(values)
     }
 
-    fn begin_reading(&mut self, _: &Relation) -> Result<()> {
-        self.execute(&format!("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; {}", self.settings()))
+    fn native_types(&mut self, query: &str) -> Result<BTreeMap<String, String>> {
+        let prepared = self.driver.run(self.client.prepare(query))?;
+        let native = |column: &tokio_postgres::Column| Some((column.name().to_owned(), native_type(column.type_())?));
+        Ok(prepared.columns().iter().filter_map(native).collect())
+    }
+
+    fn is_standby(&mut self) -> Result<bool> {
+        Ok(self.texts("SELECT pg_is_in_recovery()")? == ["t"])
+    }
+
+    fn open_transactions(&mut self) -> Result<Option<OpenTransactions>> {
+        snapshot::open_transactions(self).map(Some)
+    }
+
+    fn begin_reading(&mut self, relation: &Relation) -> Result<()> {
+        snapshot::begin(self, relation)
     }
 
     fn share_snapshot(&mut self) -> Result<Option<String>> {
@@ -220,8 +235,8 @@ impl Session for Postgres {
 
     fn primary_key(&mut self, table: &[String]) -> Result<Vec<String>> {
         self.texts(&format!(
-            "SELECT attname FROM pg_index JOIN pg_attribute ON attrelid = indrelid AND attnum = ANY (indkey) \
-             WHERE indrelid = {} AND indisprimary",
+            "SELECT attname FROM pg_constraint JOIN pg_attribute ON attrelid = conrelid AND attnum = ANY (conkey) \
+             WHERE conrelid = {} AND contype = 'p'",
             self.class(table)
         ))
     }
@@ -288,6 +303,7 @@ impl Session for Postgres {
             Type::Timestamp { digits, has_zone: true } => {
                 return format!("timestamptz({})", digits.min(MICROSECOND_DIGITS));
             }
+            Type::Native(ref name) => name,
             Type::Bool => "boolean",
             Type::Int32 => "integer",
             Type::Int64 => "bigint",
@@ -333,6 +349,18 @@ fn column(column: &tokio_postgres::Column) -> Column {
         _ => kind(column.type_().name(), column.type_modifier()),
     };
     Column { name: column.name().to_owned(), kind }
+}
+
+/// Every server has the built-in types. `bit` and `char` would be cut short without their length.
+fn native_type(kind: &tokio_postgres::types::Type) -> Option<String> {
+    let is_built_in = tokio_postgres::types::Type::from_oid(kind.oid()).is_some();
+    match kind.kind() {
+        _ if !is_built_in => None,
+        Kind::Array(item) => (!["bit", "char"].contains(&item.name())).then(|| format!("{}[]", item.name())),
+        _ => {
+            ["json", "jsonb", "uuid", "inet", "cidr", "interval"].contains(&kind.name()).then(|| kind.name().to_owned())
+        }
+    }
 }
 
 fn kind(name: &str, modifier: i32) -> Type {

@@ -1,117 +1,66 @@
-//! Remembers the newest rows that a cursor has passed.
+//! What a cursor stores beside its mark: the rows in its [window](super::window), and the source's columns.
 //!
-//! A row can be written with a value that the cursor has already reached: within the same second or day, by a slow transaction,
-//! behind a row with a wrong time, or with NULL. So each run reads the newest rows again, and copies those that it doesn't
-//! recognize. This works the same way for every type of column.
-//!
-//! Every copied row above the edge is remembered, even while the source lacks it. A table that is reloaded, or a join that
-//! misses some rows for one run, would otherwise look full of late rows afterwards.
+//! Version 0.9.0 can read this too, and treats it as belonging to an edited query. That keeps a rollback safe.
 
+use super::columns::Columns;
+use super::digest::Digest;
+use super::fingerprint::{Fingerprint, Fingerprints};
 use crate::error::{Error, Result};
-use crate::row::Row;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD_NO_PAD;
+use crate::position::Position;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
-use xxhash_rust::xxh3::Xxh3Default;
+use std::cmp::Reverse;
+use std::collections::BinaryHeap;
 
-/// Together, these limits keep the stored text below the 64 KiB of a MySQL `text` column.
-pub(super) const ROWS_MAX: u64 = 5_000;
-pub(super) const NULL_ROWS_MAX: u64 = 500;
-/// One run remembers fewer rows than fit, so that the next few rows don't push all of them out.
-pub(super) const GENERATION_ROWS_MAX: u64 = 4_000;
-/// Small runs share a generation, because each one stores a mark.
-const GENERATION_ROWS_MIN: usize = 500;
+/// The most rows that are remembered one by one. They take about 1 MB.
+pub(super) const ROWS_MAX: usize = 100_000;
 
-/// Identifies a version of a row.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Fingerprint {
-    /// Hashes the cursor column and the primary key. Without a key, all rows with the same value share it.
-    identity: u32,
-    content: u32,
-}
-
-impl Fingerprint {
-    /// `identity` lists the positions of the cursor column and of the primary key.
-    pub(super) fn of(row: &Row, identity: &[usize]) -> Self {
-        Self { identity: hash(identity.iter().map(|at| row.value(*at))), content: hash(row.values()) }
-    }
-}
-
-pub(super) fn hash<'a>(values: impl Iterator<Item = Option<&'a str>>) -> u32 {
-    let mut hasher = Xxh3Default::new();
-    for value in values {
-        // The length separates the values, and NULL from an empty string.
-        hasher.update(&value.map_or(u64::MAX, |text| text.len() as u64).to_le_bytes());
-        hasher.update(value.unwrap_or_default().as_bytes());
-    }
-    hasher.digest() as u32
-}
-
-/// Counts equal rows, which a table without a key can have.
-pub(super) type Rows = BTreeMap<Fingerprint, u64>;
-
-pub(super) fn counted(all: impl IntoIterator<Item = Fingerprint>) -> Rows {
-    let mut rows = Rows::new();
-    all.into_iter().for_each(|row| *rows.entry(row).or_default() += 1);
-    rows
-}
-
-/// Removes one such row, and returns whether there was one.
-pub(super) fn take(rows: &mut Rows, row: Fingerprint) -> bool {
-    rows.get_mut(&row).filter(|count| **count > 0).map(|count| *count -= 1).is_some()
-}
-
-/// A list of fingerprints, which is stored in base 64.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(into = "String", try_from = "String")]
-pub(super) struct Fingerprints(pub(super) Vec<Fingerprint>);
-
-impl From<Fingerprints> for String {
-    fn from(Fingerprints(mut rows): Fingerprints) -> Self {
-        // A fixed order gives the same text if nothing has changed, and then nothing needs to be stored.
-        rows.sort_unstable();
-        let bytes: Vec<u8> =
-            rows.iter().flat_map(|row| [row.identity, row.content]).flat_map(u32::to_le_bytes).collect();
-        STANDARD_NO_PAD.encode(bytes)
-    }
-}
-
-impl TryFrom<String> for Fingerprints {
-    type Error = base64::DecodeError;
-
-    fn try_from(text: String) -> std::result::Result<Self, Self::Error> {
-        let bytes = STANDARD_NO_PAD.decode(text)?;
-        let numbers: Vec<u32> = bytes.as_chunks().0.iter().map(|number| u32::from_le_bytes(*number)).collect();
-        Ok(Self(numbers.as_chunks().0.iter().map(|&[identity, content]| Fingerprint { identity, content }).collect()))
-    }
-}
-
-/// The rows that some consecutive runs have copied. A fingerprint doesn't reveal its value, so they are forgotten together.
+/// Delivered rows that one run no longer found. A table that is being reloaded, or a join that misses some rows for one run,
+/// would otherwise look full of late rows afterwards.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-struct Generation {
+pub(super) struct Absent {
     /// None of them has a higher value.
-    mark: String,
-    rows: Fingerprints,
+    pub(super) mark: String,
+    pub(super) rows: Fingerprints,
 }
 
-/// What a cursor stores beside its mark.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Boundary {
-    /// The mark that it belongs to. An earlier version of Relais can move the mark without it.
+    /// The mark that it belongs to.
     pub(super) mark: String,
-    /// How many runs have copied rows without moving that mark.
+    /// How many runs have delivered rows without moving that mark.
     pub(super) runs_at_mark: u32,
-    /// Hashes the query and its columns. After an edit, the fingerprints can't be compared.
+    /// Hashes all that gives meaning to a fingerprint's content.
     pub(super) layout: u32,
-    /// All copied rows above this value are remembered. Without an edge, all copied rows with a value are.
+    /// The window has the rows above this value. Without an edge, it has all rows.
     pub(super) edge: Option<String>,
-    /// How many recent rows lay at or below the edge.
-    pub(super) recent_below_edge: u64,
-    /// Oldest first.
-    generations: Vec<Generation>,
-    /// The rows with NULL, unless there are too many.
+    /// The number of rows in the digest.
+    #[serde(rename = "recent_below_edge")]
+    pub(super) digested_rows: u64,
+    /// Oldest first. Version 0.9.0 stored all rows with a value here.
+    #[serde(rename = "generations")]
+    pub(super) absent: Vec<Absent>,
+    /// Only version 0.9.0 stored the rows with NULL separately, unless there were too many.
+    #[serde(skip_serializing)]
     pub(super) nulls: Option<Fingerprints>,
+    /// Version 0.9.0 stored none of this.
+    pub(super) details: Option<Details>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Details {
+    /// Hashes all that gives meaning to a fingerprint's identity.
+    pub(super) identity: u32,
+    /// Hashes the query as it is written.
+    pub(super) query: u32,
+    pub(super) columns: Columns,
+    /// The rows of the window up to the mark, apart from those in the digest.
+    pub(super) rows: Fingerprints,
+    /// The rows above the mark. Their time is too far in the future for the mark to follow them.
+    pub(super) ahead: Fingerprints,
+    /// The rows up to this position are in the digest.
+    pub(super) digest: Option<(Position, Digest)>,
+    /// Earlier marks, oldest first. Each comes with an id below which all transactions had begun when it was reached.
+    pub(super) horizons: Vec<(u64, String)>,
 }
 
 impl Boundary {
@@ -125,41 +74,19 @@ impl Boundary {
         Ok((Some(boundary.mark.as_str()) == mark).then_some(boundary))
     }
 
-    /// Returns the remembered rows that have a value.
-    pub(super) fn rows(&self) -> impl Iterator<Item = Fingerprint> {
-        self.generations.iter().flat_map(|generation| generation.rows.0.iter().copied())
-    }
-
-    /// Forgets all rows with a value.
-    pub(super) fn restart_at(&mut self, edge: Option<&str>) {
-        self.edge = edge.map(str::to_owned);
-        self.generations.clear();
-    }
-
-    /// Raises the edge until this many more rows fit, or nothing is left.
-    pub(super) fn make_room(&mut self, count: u64) {
-        while !self.generations.is_empty() && self.rows().count() as u64 + count > ROWS_MAX {
-            self.edge = Some(self.generations.remove(0).mark);
-        }
-    }
-
-    pub(super) fn forget(&mut self, mut rows: Rows) {
-        self.generations.iter_mut().for_each(|generation| generation.rows.0.retain(|row| !take(&mut rows, *row)));
-    }
-
-    /// Remembers rows up to the current mark.
-    pub(super) fn add(&mut self, mut rows: Vec<Fingerprint>) {
-        if rows.is_empty() {
-            return;
-        }
-        let small = self.generations.pop_if(|last| last.rows.0.len() < GENERATION_ROWS_MIN);
-        rows.extend(small.into_iter().flat_map(|small| small.rows.0));
-        self.generations.push(Generation { mark: self.mark.clone(), rows: Fingerprints(rows) });
-    }
-
     /// Returns the text to store, which ends with a newline.
     pub(super) fn write(&self) -> String {
-        format!("{}\n", serde_json::json!(self))
+        let json = serde_json::to_string(self).expect("it has no map");
+        if json.is_ascii() {
+            return json + "\n";
+        }
+
+        // The destination's column may not be able to store the name of every source column.
+        let escape = |unit: u16| match u8::try_from(unit) {
+            Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),
+            _ => format!("\\u{unit:04x}"),
+        };
+        json.encode_utf16().map(escape).collect::<String>() + "\n"
     }
 }
 
@@ -181,39 +108,43 @@ pub fn position_name(mark: &str, boundary: &str) -> Result<String> {
     })
 }
 
-/// The rows that were read again, sorted by what the last run knew about them.
-#[derive(Debug, Default, PartialEq)]
-pub(super) struct Comparison {
-    pub(super) known: Vec<Fingerprint>,
-    pub(super) new: Vec<Fingerprint>,
-    /// Unknown rows that share their identity with a row that is gone. They may be the same rows after an update.
-    pub(super) changed: Vec<Fingerprint>,
-    /// How many of those are too many to be explained by updates.
-    pub(super) surplus: u64,
-    /// The remembered rows that weren't found.
-    pub(super) gone: Vec<Fingerprint>,
+/// Collects the rows of the next window. It keeps the newest ones, and moves the others into a digest.
+pub(super) struct Collector {
+    newest: BinaryHeap<Reverse<(Position, Fingerprint)>>,
+    digest: Option<(Position, Digest)>,
+    /// Leaves out the part of a fingerprint that doesn't count.
+    for_digest: fn(Fingerprint) -> Fingerprint,
 }
 
-impl Comparison {
-    pub(super) fn of(remembered: impl IntoIterator<Item = Fingerprint>, current: Vec<Fingerprint>) -> Self {
-        let mut remembered = counted(remembered);
-        let (known, unknown): (Vec<_>, Vec<_>) = current.into_iter().partition(|row| take(&mut remembered, *row));
-        let gone: Vec<_> =
-            remembered.into_iter().flat_map(|(row, count)| std::iter::repeat_n(row, count as usize)).collect();
+impl Collector {
+    pub(super) fn new(for_digest: fn(Fingerprint) -> Fingerprint) -> Self {
+        Self { newest: BinaryHeap::new(), digest: None, for_digest }
+    }
 
-        let mut vacancies: BTreeMap<u32, u64> = BTreeMap::new();
-        gone.iter().for_each(|row| *vacancies.entry(row.identity).or_default() += 1);
-        let mut comparison = Self { known, gone, ..Self::default() };
-        for row in unknown {
-            let Some(vacant) = vacancies.get_mut(&row.identity) else {
-                comparison.new.push(row);
-                continue;
-            };
-            comparison.changed.push(row);
-            comparison.surplus += u64::from(*vacant == 0);
-            *vacant = vacant.saturating_sub(1);
+    pub(super) fn add(&mut self, position: Position, row: Fingerprint) {
+        if let Some((_, digest)) = self.digest.as_mut().filter(|(up_to, _)| position <= *up_to) {
+            return digest.add((self.for_digest)(row));
         }
-        comparison
+
+        self.newest.push(Reverse((position, row)));
+        if self.newest.len() > ROWS_MAX {
+            self.digest_oldest_value();
+        }
+    }
+
+    /// The next run tells the two groups apart by position, so rows with the same value must stay together.
+    fn digest_oldest_value(&mut self) {
+        let Some(Reverse((oldest, _))) = self.newest.peek().cloned() else { return };
+        let mut digest = self.digest.take().map(|(_, digest)| digest).unwrap_or_default();
+        while let Some(Reverse((_, row))) = self.newest.peek().filter(|Reverse((position, _))| *position == oldest) {
+            digest.add((self.for_digest)(*row));
+            self.newest.pop();
+        }
+        self.digest = Some((oldest, digest));
+    }
+
+    pub(super) fn finish(self) -> (Fingerprints, Option<(Position, Digest)>) {
+        (Fingerprints(self.newest.into_iter().map(|Reverse((_, row))| row).collect()), self.digest)
     }
 }
 
@@ -221,39 +152,16 @@ impl Comparison {
 mod tests {
     use super::*;
 
-    fn rows(pairs: &[(u32, u32)]) -> Vec<Fingerprint> {
-        pairs.iter().map(|&(identity, content)| Fingerprint { identity, content }).collect()
-    }
-
-    fn many(count: u64) -> Vec<Fingerprint> {
-        (0..count as u32).map(|at| Fingerprint { identity: at, content: at }).collect()
-    }
-
     #[test]
-    fn a_row_is_only_new_if_no_row_with_its_identity_is_gone() {
-        let mut boundary = Boundary::default();
-        boundary.add(rows(&[(1, 1), (2, 2), (3, 3), (4, 4)]));
-        let stored = Boundary::read(&boundary.write(), Some("")).unwrap().unwrap();
-        let found = Comparison::of(stored.rows(), rows(&[(1, 1), (1, 1), (2, 20), (3, 30), (3, 31), (5, 5)]));
-
-        assert_eq!(found.known, rows(&[(1, 1)]));
-        assert_eq!(found.new, rows(&[(1, 1), (5, 5)]));
-        assert_eq!((found.changed, found.surplus), (rows(&[(2, 20), (3, 30), (3, 31)]), 1));
-    }
-
-    #[test]
-    fn a_boundary_forgets_its_oldest_rows_and_always_fits_a_text_column_of_mysql() {
-        let mut boundary = Boundary { nulls: Some(Fingerprints(many(NULL_ROWS_MAX))), ..Boundary::default() };
-        for (run, count) in [GENERATION_ROWS_MAX].into_iter().chain([100; 200]).enumerate() {
-            boundary.mark = format!("{run:0200}");
-            boundary.make_room(count);
-            boundary.add(many(count));
-
-            assert!(boundary.write().len() < 65_535);
-            let first_run_remembered = boundary.edge.as_ref().map_or(0, |edge| edge.parse::<usize>().unwrap() + 1);
-            let expected =
-                if first_run_remembered == 0 { 4_000 + 100 * run } else { 100 * (run + 1 - first_run_remembered) };
-            assert!(expected >= 1_000 && boundary.rows().count() == expected, "run {run}");
+    fn the_oldest_values_go_into_the_digest_whatever_their_order() {
+        let mut collector = Collector::new(|row| row);
+        for id in (0..150_000_u32).map(|step| step * 7_919 % 150_000) {
+            collector.add(Position::Number((id / 7).into()), Fingerprint { identity: id, content: 0 });
         }
+
+        let (Fingerprints(rows), digest) = collector.finish();
+        let (up_to, digest) = digest.unwrap();
+        assert_eq!((up_to, digest.rows(), rows.len()), (Position::Number(7_142), 50_001, 99_999));
+        assert!(rows.iter().all(|row| row.identity > 50_000));
     }
 }

@@ -81,11 +81,13 @@ pub(super) fn reader(format: &Format, table: &[Column], file: File) -> Result<Bo
         let named = reader.filled(&names).max(1);
         reader.unnamed = names.values().len() - named;
         let columns = names.values().take(named).map(|name| row::find_or_add(table, name.unwrap_or(&format.null)));
-        reader.columns = columns.collect::<Result<_>>().map_err(|error| {
-            Error::Fatal(format!(
-                "{error} in the header, or set `columns`, `format.header`, `format.skip_lines` or `format.delimiter`"
-            ))
-        })?;
+        // If some names match, the header was read correctly.
+        let advice = match names.values().flatten().any(|name| row::find(table, name).is_ok()) {
+            true => "add the column to the table, or skip or rename it with `columns`",
+            false => "set `columns`, `format.header`, `format.skip_lines` or `format.delimiter`",
+        };
+        reader.columns =
+            columns.collect::<Result<_>>().map_err(|error| Error::Fatal(format!("{error}. Otherwise, {advice}")))?;
     }
     Ok(Box::new(reader))
 }

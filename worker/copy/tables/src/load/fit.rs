@@ -14,7 +14,9 @@ use std::str::FromStr;
 /// Whether the column keeps the value exactly. The error is the rest of a sentence about the value.
 type Fit = std::result::Result<bool, &'static str>;
 
-const NO_NUMBER: &str = "is not a number like 1234.5 (for a decimal comma, set `format.decimal`)";
+const NO_NUMBER: &str = "is not a number like 1234.5 (if it stands for a missing value, set `format.null`)";
+const DECIMAL_COMMA: &str = "is not a number like 1234.5 (for a decimal comma, set `format.decimal`)";
+const GROUPED_DIGITS: &str = "is not a number like 1234.5 (save the file without thousands separators)";
 const NO_DATE: &str = "is not a date like 2026-12-31 (for other formats, set `format.date`)";
 const UNKNOWN_ZONE: &str = "has no offset, and the server's time zone is unknown (set the connection's `time_zone`)";
 const STRAY_NUMBER: &str = "is a number, but not a plausible Julian day or Unix time (in Excel, format the cell as a \
@@ -94,7 +96,7 @@ fn date(text: &str, pattern: &str, kind: &Type, zone: Option<&TimeZone>, out: &m
 }
 
 /// Like [`value`], but reads an instant without an offset in the session's zone.
-fn in_zone(text: &str, kind: &Type, zone: Option<&TimeZone>, out: &mut Row) -> Fit {
+pub(crate) fn in_zone(text: &str, kind: &Type, zone: Option<&TimeZone>, out: &mut Row) -> Fit {
     if let Type::Timestamp { digits, has_zone: true } = *kind
         && zone != Some(&TimeZone::UTC)
         && let Some(local) = Moment::parse(text.trim()).filter(|moment| !moment.has_offset)
@@ -172,7 +174,7 @@ fn value(whole: &str, kind: &Type, out: &mut Row) -> Fit {
             array(text, name.starts_with("json"), &mut literal).map_err(|_| "is not a valid list")?;
             out.push(&literal);
         }
-        Type::Text | Type::Other(_) | Type::LeftOut | Type::Unknown => out.push(whole),
+        Type::Text | Type::Other(_) | Type::Native(_) | Type::LeftOut | Type::Unknown => out.push(whole),
         Type::Guarded(Guard::Clock(clock)) => return on_clock(text, clock, out),
         Type::Guarded(ref guard) => return guarded(whole, guard, out),
         Type::Bytes if text.is_empty() || bytes(text).is_some() => out.push(if text.is_empty() { "\\x" } else { text }),
@@ -230,7 +232,7 @@ fn boolean(text: &str) -> Option<i128> {
 fn fraction(text: &str, kind: &Type) -> Fit {
     let Some(number) = Number::parse(text) else {
         let is_nan_or_infinity = text.ends_with(char::is_alphabetic) && text.parse::<f64>().is_ok();
-        return is_nan_or_infinity.then_some(true).ok_or(NO_NUMBER);
+        return is_nan_or_infinity.then_some(true).ok_or_else(|| why_no_number(text));
     };
     Ok(match *kind {
         Type::Decimal { scale, .. } => number.spare_places(scale).is_some(),
@@ -239,6 +241,16 @@ fn fraction(text: &str, kind: &Type) -> Fit {
         Type::IntegerOrFloat => text.parse::<i64>().is_ok() || survives::<f64>(text, &number),
         _ => true,
     })
+}
+
+fn why_no_number(text: &str) -> &'static str {
+    if Number::parse(&text.replace(',', ".")).is_some() {
+        DECIMAL_COMMA
+    } else if Number::parse(&text.replace([',', '.', ' ', '\''], "")).is_some() {
+        GROUPED_DIGITS
+    } else {
+        NO_NUMBER
+    }
 }
 
 /// Returns whether the nearest float prints with the same digits.

@@ -6,7 +6,7 @@ use crate::row::{self, Column, Row, Type};
 use relais_formats::Load;
 use std::collections::BTreeMap;
 
-pub(super) struct Mapping {
+pub(crate) struct Mapping {
     /// The quoted name of the table.
     table: String,
     /// The columns that a file may have, by their names in it.
@@ -14,13 +14,13 @@ pub(super) struct Mapping {
     /// The names in the table for those that differ.
     renamed: BTreeMap<String, String>,
     /// The columns of the key of an upsert, by their names in the table.
-    pub(super) key: Vec<String>,
+    pub(crate) key: Vec<String>,
     /// The number of columns that the table does not compute itself.
     writable_columns: usize,
 }
 
 impl Mapping {
-    pub(super) fn new(session: &mut dyn Session, load: &Load) -> Result<Self> {
+    pub(crate) fn new(session: &mut dyn Session, load: &Load) -> Result<Self> {
         let columns = session.describe_target(&load.table)?;
         let (mut accepted, mut renamed) = (columns.clone(), BTreeMap::new());
         for (name, in_table) in &load.columns {
@@ -33,6 +33,37 @@ impl Mapping {
         let key = load.upsert.iter().map(|name| Ok(row::find(&columns, name)?.name.clone())).collect::<Result<_>>()?;
         let writable_columns = columns.iter().filter(|column| column.kind != Type::LeftOut).count();
         Ok(Self { table: session.quote_table(&load.table), accepted, renamed, key, writable_columns })
+    }
+
+    /// Returns whether the table has a column of the source, or the load leaves it out.
+    pub(crate) fn accepts(&self, name: &str) -> bool {
+        row::find(&self.accepted, name).is_ok()
+    }
+
+    /// Returns the column of the table that gets the values of a source's column.
+    pub(crate) fn in_destination(&self, name: &str) -> Option<Column> {
+        let column = row::find(&self.accepted, name).ok().filter(|column| column.kind != Type::LeftOut)?;
+        Some(Column { name: self.in_table(column).clone(), kind: column.kind.clone() })
+    }
+
+    /// Returns the position of each loaded column of a source, together with its column in the table.
+    pub(crate) fn pairs(&self, source: &[Column]) -> Vec<(usize, Column)> {
+        source.iter().enumerate().filter_map(|(at, column)| Some((at, self.in_destination(&column.name)?))).collect()
+    }
+
+    /// Like [`Mapping::pairs`], for the key.
+    pub(crate) fn key_among(&self, source: &[Column]) -> Result<Vec<(usize, Column)>> {
+        let pairs = self.pairs(source);
+        let find = |name: &String| {
+            let pair = pairs.iter().find(|(_, column)| column.name == *name).cloned();
+            pair.ok_or_else(|| Error::Fatal(format!("the source has no column {name:?}; add it, or correct `upsert`")))
+        };
+        self.key.iter().map(find).collect()
+    }
+
+    /// Returns whether a source fills all columns of the table.
+    pub(super) fn is_filled_by(&self, source: &[Column]) -> bool {
+        self.pairs(source).len() >= self.writable_columns
     }
 
     /// Returns whether this is an upsert that leaves some columns of a known row as they are.

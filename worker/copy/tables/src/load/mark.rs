@@ -2,11 +2,15 @@
 
 use super::own_table::{self, literal};
 use crate::database::{Session, Target};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::row::{Column, Row, Type};
 
 const NAME: &str = "relais_marks";
 const COLUMNS: &str = "schedule varchar(255) PRIMARY KEY, high_water_mark text";
+/// A `text` column of MySQL holds 64 KiB. A longer value is spread over further rows.
+const ROW_BYTES_MAX: usize = 60_000;
+/// The row of such a value has this text, followed by the number of parts.
+const PARTS: &str = "relais-parts:";
 
 /// A row of one cursor.
 pub(crate) struct Mark {
@@ -31,16 +35,43 @@ impl Mark {
         Self { table: self.table.clone(), key: key.to_owned() }
     }
 
+    fn part(&self, number: usize) -> Self {
+        self.with_key(&format!("{} part {number}", self.key))
+    }
+
     pub(crate) fn read(&self, session: &mut dyn Session) -> Result<Option<String>> {
+        let text = self.read_row(session)?;
+        let Some(count) = text.as_deref().and_then(|text| text.strip_prefix(PARTS)?.parse().ok()) else {
+            return Ok(text);
+        };
+
+        let missing = || Error::Fatal(format!("a part of the cursor is missing from {NAME}; set the cursor again"));
+        (0..count)
+            .map(|number| self.part(number).read_row(session)?.ok_or_else(missing))
+            .collect::<Result<_>>()
+            .map(Some)
+    }
+
+    pub(crate) fn write(&self, session: &mut dyn Session, mut text: &str) -> Result<()> {
+        if text.len() <= ROW_BYTES_MAX {
+            return self.write_row(session, text);
+        }
+
+        let mut count = 0;
+        while !text.is_empty() {
+            let (part, rest) = text.split_at(text.floor_char_boundary(ROW_BYTES_MAX));
+            self.part(count).write_row(session, part)?;
+            (text, count) = (rest, count + 1);
+        }
+        self.write_row(session, &format!("{PARTS}{count}"))
+    }
+
+    fn read_row(&self, session: &mut dyn Session) -> Result<Option<String>> {
         let query = format!("SELECT high_water_mark FROM {} WHERE schedule = {}", self.table, literal(&self.key));
         Ok(session.values(&query)?.pop().flatten())
     }
 
-    pub(crate) fn delete(&self, session: &mut dyn Session) -> Result<()> {
-        session.execute(&format!("DELETE FROM {} WHERE schedule = {}", self.table, literal(&self.key)))
-    }
-
-    pub(crate) fn write(&self, session: &mut dyn Session, mark: &str) -> Result<()> {
+    fn write_row(&self, session: &mut dyn Session, mark: &str) -> Result<()> {
         let names = ["schedule", "high_water_mark"].map(str::to_owned);
         let target = Target {
             sql: format!("{} ({})", self.table, names.join(", ")),

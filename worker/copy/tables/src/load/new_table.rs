@@ -1,11 +1,12 @@
 //! Creates the table of a load from the columns of its source.
 
-use super::guessed_keys;
+use super::{Mapping, guessed_keys};
 use crate::database::{Login, Session};
 use crate::error::{Error, Result};
 use crate::format;
 use crate::row::{self, Column, Type};
-use relais_formats::{FileType, Format, Load};
+use crate::time::MICROSECOND_DIGITS;
+use relais_formats::{DELETED_AT, Deleted, FileType, Format, Load};
 use std::fs::File;
 
 /// The table of a load, which does not exist yet.
@@ -25,7 +26,7 @@ impl NewTable {
         if !load.create {
             return Ok(None);
         }
-        let mut session = login.connect()?;
+        let mut session = login.connect_for_load(writes)?;
         // Below, this error would pass for a missing table.
         session.check_table_name(&load.table)?;
         match session.describe_target(&load.table) {
@@ -57,9 +58,49 @@ impl NewTable {
         self.create_with(&columns).map(Some)
     }
 
-    /// Creates the table for these columns of the source, and returns the statement.
-    pub(crate) fn create(&self, columns: Vec<Column>) -> Result<String> {
-        self.create_with(&self.in_table(columns)?)
+    /// Creates the table for the columns of another database, or adds the new ones to it. Returns the statement.
+    ///
+    /// `added` names the columns that the source didn't have in the last run.
+    pub(crate) fn create_or_extend(
+        login: &Login,
+        load: &Load,
+        writes: bool,
+        mut columns: Vec<Column>,
+        added: &[String],
+    ) -> Result<Option<String>> {
+        if load.deleted == Deleted::Mark {
+            let kind = Type::Timestamp { digits: MICROSECOND_DIGITS, has_zone: true };
+            columns.push(Column { name: DELETED_AT.to_owned(), kind });
+        }
+        let new = Self { login: login.clone(), load: load.clone(), writes };
+        if Self::of(login, load, writes)?.is_some() {
+            return new.create_with(&new.in_table(columns)?).map(Some);
+        }
+        if !load.create && load.deleted != Deleted::Mark {
+            return Ok(None);
+        }
+
+        let mut session = login.connect()?;
+        let mapping = Mapping::new(&mut *session, load)?;
+        if !load.create && !mapping.accepts(DELETED_AT) {
+            let why = format!(
+                "`deleted: mark` needs the timestamp column {DELETED_AT}; add it to the table, or set `create`"
+            );
+            return Err(Error::Fatal(why));
+        }
+
+        // A table with columns of its own wasn't made from this source, and may be the wrong one altogether.
+        let is_mirror = mapping.is_filled_by(&columns);
+        let is_due = |name: &String| load.create && (is_mirror || added.contains(name) || name == DELETED_AT);
+        columns.retain(|column| !mapping.accepts(&column.name) && is_due(&column.name));
+
+        let table = session.quote_table(&load.table);
+        let addition = |Column { name, kind }: Column| {
+            format!("ALTER TABLE {table} ADD {} {}", session.quote(&name), session.type_name(&kind))
+        };
+        let statements: Vec<String> = columns.into_iter().map(addition).collect();
+        statements.iter().filter(|_| writes).try_for_each(|statement| session.execute(statement))?;
+        Ok((!statements.is_empty()).then(|| statements.join("; ")))
     }
 
     fn create_with(&self, columns: &[Column]) -> Result<String> {

@@ -48,8 +48,9 @@ impl StampCheck {
         job: &LoadJob,
     ) -> Result<()> {
         let row = literal(&format!("cursor {}", self.next.cursor));
-        let found = session.values(&format!("SELECT good_rows FROM {receipts} WHERE job = {row}"))?.pop().flatten();
-        let found: Option<u64> = found.and_then(|text| text.parse().ok());
+        let found = session.values(&format!("SELECT good_rows FROM {receipts} WHERE job = {row}"))?.pop();
+        let has_row = found.is_some();
+        let found: Option<u64> = found.flatten().and_then(|text| text.parse().ok());
 
         if let Some(expected) = self.expected.as_ref().filter(|_| self.is_checked) {
             let quoted_table = session.quote_table(table);
@@ -72,8 +73,13 @@ impl StampCheck {
 
         // A cluster that was restored itself counts from a lower number.
         let loads = found.unwrap_or(0).max(self.next.loads);
-        session.execute(&format!("DELETE FROM {receipts} WHERE job = {row}"))?;
-        session.execute(&format!("INSERT INTO {receipts} (job, good_rows, bad_rows) VALUES ({row}, {loads}, 0)"))
+        // In MySQL, changing a row that doesn't exist locks the gap where other loads insert their receipts.
+        session.execute(&match has_row {
+            true => {
+                format!("UPDATE {receipts} SET good_rows = {loads}, loaded_at = CURRENT_TIMESTAMP WHERE job = {row}")
+            }
+            false => format!("INSERT INTO {receipts} (job, good_rows, bad_rows) VALUES ({row}, {loads}, 0)"),
+        })
     }
 
     fn mismatch(&self, cause: &str, job: &LoadJob) -> Error {

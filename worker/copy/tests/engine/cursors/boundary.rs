@@ -82,7 +82,7 @@ impl Load {
         self.database.sql(&format!("INSERT INTO source VALUES ({id}, 1, {time})"));
     }
 
-    /// Adds more rows than a cursor remembers. Their ids begin at 100, and `time` can read them as `id`.
+    /// Adds more rows than the smallest window has. Their ids begin at 100, and `time` can read them as `id`.
     fn insert_many(&self, time: &str) {
         self.database.sql(&format!(
             "WITH RECURSIVE ids(id) AS (SELECT 100 UNION ALL SELECT id + 1 FROM ids WHERE id < 6099)
@@ -130,7 +130,7 @@ fn late_rows_arrive_once_on_every_route() {
 
 #[test]
 #[ignore = "needs sqlite3"]
-fn a_row_that_changes_without_its_time_is_upserted_or_reported_but_never_doubled() {
+fn a_row_that_changes_without_its_time_arrives_once_for_each_version() {
     for route in [Route::Append, Route::Upsert] {
         let load = Load::new(sqlite(), route);
         (1..=3).for_each(|id| load.insert(id, NOON));
@@ -138,33 +138,29 @@ fn a_row_that_changes_without_its_time_is_upserted_or_reported_but_never_doubled
 
         load.database.sql("UPDATE source SET version = 2 WHERE id = 1; DELETE FROM source WHERE id = 2");
         load.insert(4, NOON);
-        let (rows, warning) = load.run();
-        assert_eq!(
-            (rows, warning.starts_with("skipped 1 row that ")),
-            if route == Route::Upsert { (2, false) } else { (1, true) }
-        );
+        load.assert_copies(2);
         load.assert_copies(0);
+        load.database.sql("UPDATE source SET version = 1 WHERE id = 1");
+        load.assert_copies(1);
     }
 }
 
 #[test]
 #[ignore = "needs sqlite3"]
-fn rows_beyond_the_remembered_ones_are_upserted_or_counted() {
-    for route in [Route::Append, Route::Upsert] {
+fn late_rows_arrive_among_thousands_with_the_same_value() {
+    for (route, time) in
+        [(Route::Append, NOON), (Route::Upsert, NOON), (Route::Lake, "'2020-01-01'"), (Route::Staged, "NULL")]
+    {
         let load = Load::new(sqlite(), route);
-        load.insert_many(NOON);
-        load.assert_copies(6_000);
+        load.insert(3, "'2019-12-31'");
+        load.insert_many(time);
+        load.assert_copies(6_001);
         load.assert_copies(0);
-        assert!(load.database.sql("SELECT max(length(high_water_mark)) < 500 FROM relais_marks") == "1");
 
-        (1..=2).for_each(|id| load.insert(id, NOON));
-        let (rows, warning) = load.run();
-        if route == Route::Upsert {
-            load.assert_equal();
-        } else {
-            assert!(rows == 0 && warning.starts_with("skipped 2 rows that "), "{warning}");
-        }
+        (1..=2).for_each(|id| load.insert(id, time));
+        load.assert_copies(2);
         load.assert_copies(0);
+        load.assert_equal();
     }
 }
 
@@ -182,17 +178,6 @@ fn the_boundary_follows_the_newest_rows_of_a_large_table() {
     load.insert(3, &format!("datetime({NOON}, '6095 minutes')"));
     load.assert_copies(1);
     load.assert_copies(0);
-    load.assert_equal();
-}
-
-#[test]
-#[ignore = "needs sqlite3"]
-fn too_many_rows_with_null_are_counted_in_each_run() {
-    let load = Load::new(sqlite(), Route::Append);
-    load.insert(1, NOON);
-    load.insert_many("NULL");
-    load.assert_copies(6_001);
-    assert!(load.run().1.starts_with("skipped 6000 rows with NULL in `changed`"));
     load.assert_equal();
 }
 
@@ -226,18 +211,12 @@ fn values_that_are_all_spelt_differently_are_not_taken_for_late_rows() {
     load.assert_copies(3);
 
     load.database.sql("UPDATE source SET changed = '2020-01-01 11:00:00'");
-    let (rows, warning) = load.run();
-    assert!(rows == 0 && warning.contains("skipped 3 rows that "), "{warning}");
-}
+    let failed = load.node.command("run orders --follow").output().unwrap();
+    assert!(format!("{failed:?}").contains("relais cursors set orders '2020-01-01 12:00:00'"), "{failed:?}");
 
-#[test]
-#[ignore = "needs sqlite3"]
-fn late_rows_of_a_large_day_are_counted() {
-    let load = Load::new(sqlite(), Route::Append);
-    load.insert_many("'2020-01-01'");
-    load.assert_copies(6_000);
-    load.insert(1, "'2020-01-01'");
-    assert!(load.run().1.starts_with("skipped 1 row that "));
+    load.node.run("cursors set orders 2020-01-01T12:00:00");
+    load.assert_copies(0);
+    assert_eq!(load.database.sql("SELECT count(*) FROM orders"), "3");
 }
 
 /// Writes in transactions of up to two seconds. Each row gets the second in which it is written, long before it commits.

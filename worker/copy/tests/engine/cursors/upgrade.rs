@@ -152,6 +152,29 @@ fn a_cursor_of_0_8_0_continues_without_losing_or_repeating_a_row() {
 
 #[test]
 #[ignore = "needs sqlite3 and the released programs"]
+fn a_cursor_of_0_9_0_delivers_the_rows_that_were_late_or_held_back_at_the_upgrade() {
+    for commit in ["step", "run"] {
+        let mut pipeline = on_release("0.9.0", Way::Table);
+        pipeline.definition["steps"]["clear"]["sql"]["query"] = json!("SELECT * FROM faults");
+        pipeline.copy()["from"]["since"] = json!({"column": "changed"});
+        pipeline.copy()["cursor"] = json!({"name": "orders", "commit": commit});
+        pipeline.apply();
+        (1..=2).for_each(|id| pipeline.add(id));
+        pipeline
+            .database
+            .sql("INSERT INTO source VALUES (3, 'north', 1, NULL), (4, 'north', 1, '2962-01-01 00:00:00')");
+        assert_eq!(pipeline.night()["rows"], 3);
+
+        pipeline.change("north", 5, 1, 90);
+        pipeline.nodes[0].upgrade();
+        assert_eq!(pipeline.night()["rows"], 2);
+        assert_eq!(pipeline.night()["rows"], 0);
+        assert_eq!(pipeline.ids("stage"), "1 2 3 4 5");
+    }
+}
+
+#[test]
+#[ignore = "needs sqlite3 and the released programs"]
 fn a_label_of_0_9_0_gets_its_default_name_and_its_stored_workflow_gets_the_new_defaults() {
     for way in [Way::Table, Way::Files, Way::Artifacts] {
         let mut pipeline = on_release("0.9.0", way);

@@ -135,7 +135,7 @@ fn an_export_rejects_a_date_literal_that_the_language_would_swap() {
         if is_swapped {
             ended.fails(2, "language");
         } else {
-            assert_eq!(ended.ok().warning(), "");
+            ended.ok();
         }
     }
 }

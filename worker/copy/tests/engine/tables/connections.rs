@@ -60,7 +60,7 @@ fn fields_that_do_not_fit_are_refused() {
         (database.export("t", &database.end).set("to.format", "csv"), "specify a `table` (--into)"),
         (database.export("t", &folder.end()), "set `format`"),
         (database.export("t", &file).set("from.split.column", "id"), "multiple files"),
-        (database.export("t", &file).set("mode", "move"), "does not apply"),
+        (database.export("t", &file).set("mode", "move"), "only `mode: check`"),
         (database.export("t", &file).set("to.format.compression", "zstd"), "/to/format/compression"),
         (database.load(&file, "t").set("to.bad_rows", "../up"), "/to/bad_rows"),
     ] {

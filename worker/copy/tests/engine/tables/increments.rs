@@ -91,19 +91,18 @@ fn the_files_of_runs_that_knew_only_times_are_not_loaded_again() {
 
 #[test]
 #[ignore = "needs PostgreSQL, MariaDB and sqlite3"]
-fn an_export_says_when_its_column_could_hide_new_rows() {
+fn an_export_holds_back_no_row_and_repeats_none() {
     for database in all() {
         let timestamp = if database.end.kind() == "postgres" { "timestamp" } else { "datetime" };
-        for (kind, first, later, exported, warning) in [
-            ("date", "(1, '2020-01-01'), (2, CURRENT_DATE)", "(3, '2020-01-02')", &[1, 3][..], "only dates"),
+        for (kind, first, later, exported) in [
+            ("date", "(1, '2020-01-01'), (2, CURRENT_DATE)", "(3, '2020-01-02')", &[1, 2, 3][..]),
             (
                 timestamp,
                 "(1, '2020-01-01 10:00:00'), (2, '2962-01-01 10:00:00')",
                 "(3, '2020-01-01 11:00:00')",
-                &[1, 3],
-                "a future timestamp",
+                &[1, 2, 3],
             ),
-            ("int", "(1, 50)", "(3, 1); DELETE FROM t WHERE id = 1", &[1, 3], "values have started over"),
+            ("int", "(1, 50)", "(3, 1); DELETE FROM t WHERE id = 1", &[1, 3]),
         ] {
             let (folder, mut schedule) = (Folder::new(), Schedule::default());
             let export =
@@ -120,8 +119,9 @@ fn an_export_says_when_its_column_could_hide_new_rows() {
             ));
             schedule.run(export(), THEN).ok();
             database.sql(&format!("INSERT INTO t VALUES {later}"));
-            let ended = schedule.run(export(), THEN).ok();
-            assert!(ended.warning().contains(warning), "{kind}: {}", ended.result);
+            for _ in 0..2 {
+                assert_eq!(schedule.run(export(), THEN).ok().warning(), "", "{kind}");
+            }
             assert_eq!(ids(&folder), exported, "{kind}");
             if kind == timestamp {
                 export().set("from.since.after", "2962-01-01").run().fails(2, "is in the future");
@@ -151,7 +151,7 @@ fn rows_arrive_once_in_files_and_in_a_table_while_runs_fail_and_results_are_lost
             let (before, mut export, mut copy) = (to_files.last_success.clone(), export(), copy());
             match dice.below(5) {
                 0 => export = export.set("to.format.rows_per_file", 1).set("from.split.column", "id"),
-                1 => [export, copy] = [export, copy].map(|run| run.set("from.split.column", "missing")),
+                1 => [export, copy] = [export, copy].map(|run| run.set("from.since.column", "missing")),
                 // An attempt commits, its node is lost, and the next attempt finds more rows.
                 2 => {
                     copy.task.increments_key = Some("schedule".to_owned());

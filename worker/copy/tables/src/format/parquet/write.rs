@@ -126,7 +126,8 @@ fn field(column: &Column) -> ParquetResult<Schema> {
         | Type::Other(_)
         | Type::Guarded(_)
         | Type::LeftOut
-        | Type::Unknown => typed(Physical::BYTE_ARRAY, LogicalType::String),
+        | Type::Unknown
+        | Type::Native(_) => typed(Physical::BYTE_ARRAY, LogicalType::String),
     };
     field.build()
 }
@@ -166,7 +167,8 @@ impl Buffer {
             | Type::Other(_)
             | Type::Guarded(_)
             | Type::LeftOut
-            | Type::Unknown => self.bytes.extend_from_slice(text.as_bytes()),
+            | Type::Unknown
+            | Type::Native(_) => self.bytes.extend_from_slice(text.as_bytes()),
         }
         Some((self.bytes.len() - before) as i64)
     }

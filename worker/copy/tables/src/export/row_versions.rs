@@ -3,12 +3,13 @@
 //! A row gets its version when it is written, and can commit after rows with higher ones. So a run stops below the lowest
 //! version that is still uncommitted.
 
-use super::{RowRange, Selection, Since};
+use super::since::{RowRange, Since};
 use crate::database::Session;
 use crate::error::{Error, Result};
+use crate::selection::Selection;
 
 impl Selection {
-    /// Like [`Selection::keep_new`]. `column` is quoted, and `first_open` is that lowest version.
+    /// Limits the selection to the new rows. `column` is quoted, and `first_open` is that lowest version.
     pub(super) fn keep_new_versions(
         &mut self,
         session: &mut dyn Session,
@@ -32,8 +33,11 @@ impl Selection {
         }
 
         let number = format!("CAST({column} AS bigint)");
-        self.conditions.extend(after.map(|after| format!("{column} > {}", literal(after))));
-        let highest_of_all = self.highest(session, &number, None)?.as_deref().map(parse).transpose()?;
+        if let Some(after) = after {
+            self.require(format!("{column} > {}", literal(after)));
+        }
+        let highest_of_all = session.values(&self.select(&format!("max({number})"), None))?.pop().flatten();
+        let highest_of_all = highest_of_all.as_deref().map(parse).transpose()?;
         let last_given = session.values("SELECT CAST(@@DBTS AS bigint)")?.pop().flatten();
         if highest_of_all > last_given.as_deref().map(parse).transpose()? {
             let why = "the row versions come from a different database; point the connection at that database";
@@ -43,7 +47,7 @@ impl Selection {
         let last_committed = first_open.saturating_sub(1);
         let to = highest_of_all.map(|highest| highest.min(last_committed)).or(after);
         // A row of an outer join can lack a version.
-        self.conditions.push(format!("{column} <= {} OR {column} IS NULL", literal(to.unwrap_or(0))));
+        self.require(format!("{column} <= {} OR {column} IS NULL", literal(to.unwrap_or(0))));
         Ok(RowRange { from: since.after.map(str::to_owned), to: to.map(|to| to.to_string()), ..RowRange::default() })
     }
 }
