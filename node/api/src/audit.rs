@@ -212,6 +212,21 @@ async fn add(api: &Api, entry: AuditEntry, count: u64) {
     }
 }
 
+/// Records a change that the cluster has made by itself.
+pub(crate) async fn own_change(api: &Api, action: &str, target: String) {
+    let entry = AuditEntry {
+        id: AuditId(api.backend.new_job_id().0),
+        token: String::new(),
+        token_id: None,
+        address: String::new(),
+        action: action.to_owned(),
+        target: target.chars().take(TARGET_CHARS_MAX).collect(),
+        result: AuditResult::Done,
+        fields: Default::default(),
+    };
+    add(api, entry, 1).await;
+}
+
 /// Adds a request that the caller's token does not allow.
 pub(crate) async fn refused(api: &Arc<Api>, caller: &Caller, action: Action, query: &Query) {
     let entry = AuditEntry { result: AuditResult::Refused, ..entry(api, caller, action, query) };

@@ -2,7 +2,7 @@
 
 mod reserved;
 
-pub use reserved::{check_reach, may_receive};
+pub use reserved::{check_reach, may_receive, withheld_from_all_nodes};
 
 use crate::error::{Cause, SpecError};
 use crate::job::sql;
@@ -23,6 +23,9 @@ use relais_protocol::queues::confinement::named_user;
 use relais_protocol::queues::queue::QueuePattern;
 use relais_protocol::workflows::artifacts::KeepIn;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The scope of a definition that no queue uses. An empty scope would mean all queues.
+pub const NO_QUEUE: &str = "relais.unused";
 
 /// Returns whether a job or its `on_complete` job names a secret, a connection or a channel. Only those need [`authorize`].
 #[must_use]
@@ -424,6 +427,10 @@ pub fn not_open(id: &DocumentId, definition: &Document, queue: &QueueName, hints
     };
     let next_step = match &allowed[..] {
         [] => "only other queues have access".to_owned(),
+        [NO_QUEUE] if id.kind == DocumentKind::Secret => {
+            format!("to open it, run `relais secrets limit {} --queue {queue}`", id.name)
+        }
+        [NO_QUEUE] => format!("to open it, set it again with `--queue {queue}`, or add `queues` to its file"),
         some => format!("submit the job to {}", some.join(" or ")),
     };
     format!("jobs in queue `{queue}` aren't allowed to use the {id}; {next_step}")

@@ -66,7 +66,9 @@ fn join_not_committed(error: &ProposeFailed) -> OperationFailed {
 fn join_refused(outcome: Option<&Outcome>, name: &str) -> OperationFailed {
     Refused(match outcome {
         Some(Outcome::Refused(Refusal::TokenUnknown)) => {
-            "the join token is unknown, revoked or expired; create a new one with `relais token create`".to_owned()
+            "the join token is unknown, revoked or expired; create a new one with `relais token create`, and add \
+             `--worker-only` if this node is a remote worker"
+                .to_owned()
         }
         Some(Outcome::Refused(Refusal::NameTaken)) => format!(
             "the name `{name}` is taken by another node in this cluster; use a different --name, or, if this is the same \

@@ -139,6 +139,11 @@ pub struct CursorTask {
     /// Whether a later step of the run could read the loaded table.
     #[serde(default)]
     pub has_consumers: bool,
+    /// Whether somebody has set the cursor since a copy last moved it.
+    #[serde(default)]
+    pub was_set: bool,
+    /// Its key in a target database before that, if its position stayed the same.
+    pub former_target_key: Option<String>,
     /// Added to the warnings in the attempt's result.
     pub warning: Option<String>,
 }

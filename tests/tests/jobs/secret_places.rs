@@ -46,7 +46,7 @@ fn a_checkpoint_with_a_secret_reaches_the_next_process_unchanged_and_a_result_ke
 #[test]
 fn a_checkpoint_with_a_secret_reaches_the_next_external_worker_unchanged() {
     let cluster = with_secret("db", "postgres");
-    let id = submit(&cluster, json!({"kind": "external", "payload": {"env": {"S": {"secret": "db"}}}}));
+    let id = submit(&cluster, json!({"kind": "external", "payload": {}, "secrets": {"S": "db"}}));
     let lease = || post(&cluster, "/v1/leases", json!({"wait": "25s", "lease": "5m"}))[0].clone();
     let act = |lease: &Value, verb: &str, body| {
         post(&cluster, &format!("/v1/leases/{}:{verb}", lease["lease_id"].as_str().unwrap()), body)

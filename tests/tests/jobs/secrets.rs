@@ -103,7 +103,7 @@ fn files_with(folder: &Path, value: &str) -> String {
 fn work_externally(node: &Node) {
     let leases = node.ask("POST", "/v1/leases", r#"{"max": 20}"#).map(|answer| answer.json()).unwrap_or_default();
     for lease in leases.as_array().into_iter().flatten() {
-        assert_eq!(lease["job"]["payload"]["env"], json!({"A": NAMED, "I": INLINE}));
+        assert_eq!([&lease["job"]["secrets"]["A"], &lease["job"]["payload"]["env"]["I"]], [NAMED, INLINE]);
         let path = format!("/v1/leases/{}", lease["lease_id"].as_str().expect("an id"));
         let end = match lease["job"]["attempt"] == 1 {
             true => ("fail", json!({"error": {"message": NAMED}})),
@@ -129,7 +129,7 @@ fn many_jobs_use_a_value_that_is_found_nowhere() {
         exec("[ $RELAIS_ATTEMPT != 1 ]"),
         json!({"kind": "http", "payload": {"url": url, "headers": headers}, "notify": {"webhook": {"url": url, "secret": INLINE}}}),
         json!({"kind": "noop", "payload": {"fail_times": 1}, "notify": {"webhook": {"url": url, "secret": {"secret": "db"}}}}),
-        json!({"kind": "external", "payload": {"env": env}}),
+        json!({"kind": "external", "payload": {"env": {"I": INLINE}}, "secrets": {"A": "db"}}),
         json!({"kind": "count-words", "payload": {"text": "a", "fail_times": 1, "env": env}}),
     ];
     kinds

@@ -62,16 +62,17 @@ fn no_route_shows_a_reserved_worker_what_the_cluster_stores() {
         ("services", json!({"command": ["sh", "-c", "sleep 600", MARKER]})),
         ("workflows", json!({"steps": {"ask": {"approval": {"text": MARKER}}}})),
     ] {
-        cluster.retry_until_accepted("PUT", &format!("/v1/{kind}/own"), &body);
+        cluster.retry_until_accepted("PUT", &format!("/v1/{kind}/{kind}"), &body);
     }
-    let run = cluster.retry_until_accepted("POST", "/v1/workflows/own:run", &json!({}));
+    let run = cluster.retry_until_accepted("POST", "/v1/workflows/workflows:run", &json!({}));
     let job = cluster.retry_until_accepted("POST", "/v1/jobs", &job);
 
     let description = cluster.nodes[0].read("/v1/openapi.json").expect("the API's description");
     let mut asked = 0;
     for (path, methods) in description["paths"].as_object().expect("paths") {
+        let kind = path.split('/').nth(2).unwrap_or_default();
         let id = if path.starts_with("/v1/runs") { &run["id"] } else { &job["id"] };
-        let target = path.replace("{name}", "own").replace("{id}", id.as_str().expect("an id")) + "?follow=false";
+        let target = path.replace("{name}", kind).replace("{id}", id.as_str().expect("an id")) + "?follow=false";
         let target = if path.contains("events") { &target } else { target.trim_end_matches("?follow=false") };
         for method in methods.as_object().expect("methods").keys().map(|method| method.to_uppercase()) {
             let body = if ["GET", "DELETE"].contains(&method.as_str()) { "" } else { "{}" };
@@ -81,7 +82,7 @@ fn no_route_shows_a_reserved_worker_what_the_cluster_stores() {
         }
     }
     assert!(asked > 100, "{asked}");
-    assert!(cluster.nodes[0].read("/v1/connections/own").expect("unchanged").to_string().contains(MARKER));
+    assert!(cluster.nodes[0].read("/v1/connections/connections").expect("unchanged").to_string().contains(MARKER));
 }
 
 #[test]

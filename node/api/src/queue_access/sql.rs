@@ -30,8 +30,8 @@ pub(crate) fn check_sql(api: &Api, caller: &Caller, spec: &JobSpec, planned: &Pl
         let connection = stored.and_then(|stored| Connection::stored(&stored.text).ok());
         if connection.is_none_or(|connection| connection.sql != Some(true)) {
             let detail = format!(
-                "only an admin can run SQL on the connection `{name}`; to allow this for everyone who can use the connection, \
-                 ask an admin to add `sql=true` to the connection's settings"
+                "only a cluster admin can run SQL on the connection `{name}`; to allow this for everyone who can use the connection, \
+                 ask them to add `sql=true` to the connection's settings"
             );
             return Err(Problem::of_field(ProblemKind::Forbidden, String::new(), detail));
         }

@@ -19,11 +19,13 @@ use actix_web::http::StatusCode;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
 use grants::GrantSpec;
 use relais_core::ledger::Ledger;
+use relais_protocol::access::document::DocumentId;
 use relais_protocol::access::token::{Grant, Token, TokenRole};
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::jobs::spec::NAME_CHARS_MAX;
 use relais_protocol::nodes::worker_limits::WorkerLimits;
 use relais_protocol::queues::queue::QueuePattern;
+use relais_protocol::queues::queue::overlaps;
 use relais_protocol::record::Record;
 use relais_protocol::time::{UnixMs, parse_duration_ms};
 use relais_spec::json;
@@ -318,11 +320,23 @@ async fn create_api_token(
 
     // The first team must not get a head start. If this fails, the dispatcher catches up within seconds.
     let limited = scoping::limit_unscoped(api).await.unwrap_or_default();
-    let has_limited = !limited.is_empty() && caller.is_cluster_admin();
-    let notices: Vec<String> = notice.into_iter().chain(has_limited.then(|| LIMITED_DEFINITIONS.to_owned())).collect();
+    let of_scopes = (!limited.is_empty() && caller.is_cluster_admin()).then(|| describe_scopes(&limited, &token));
+    let notices: Vec<String> = notice.into_iter().chain(of_scopes).collect();
     let warning = (!notices.is_empty()).then(|| notices.join(". "));
     let isolation_warning = isolation_warning(&api.backend.ledger(), caller, &token);
     created(&TokenView { token: Some(&secret), warning: warning.as_deref(), isolation_warning, ..view(&token) })
+}
+
+/// Names what the new team can use, because a single job from before it existed is enough for that.
+fn describe_scopes(limited: &[(DocumentId, Vec<QueuePattern>)], token: &Token) -> String {
+    let own_queues = Grant::queues_of(&token.grants());
+    let open = limited.iter().filter(|(_, queues)| overlaps(queues, &own_queues)).map(|(id, _)| format!("the {id}"));
+    match open.collect::<Vec<_>>().join(", ") {
+        none if none.is_empty() => LIMITED_DEFINITIONS.to_owned(),
+        some => format!(
+            "{LIMITED_DEFINITIONS}. Work in this token's queues has used {some}, so the token has access to that"
+        ),
+    }
 }
 
 async fn create_join_token(

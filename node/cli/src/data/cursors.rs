@@ -217,6 +217,10 @@ impl Change {
     /// Says which data the next copy takes after this change.
     fn effect(&self, cursor: &Cursor) -> String {
         let taken = match (self, &cursor.column) {
+            (Self::Set(value), Some(_)) if cursor.value.as_ref() == Some(value) => {
+                return "the next copy will continue from here, and accept any changes to its source or destination"
+                    .to_owned();
+            }
             (Self::Set(value), Some(column)) => {
                 format!("will skip rows where `{column}` is at most {value} and include all later rows")
             }

@@ -33,12 +33,23 @@ fn is_withheld(ledger: &Ledger, node: &NodeRow, labels: &Labels) -> bool {
 }
 
 fn withheld(id: &DocumentId, node: &NodeRow) -> String {
-    let (kind, name) = (id.kind.as_str(), &node.name);
-    let target = if id.kind == DocumentKind::Channel { "its secret".to_owned() } else { format!("the {kind}") };
+    let kind = if id.kind == DocumentKind::Connection { "connection" } else { "secret" };
     format!(
-        "the {id} isn't available on the reserved node `{name}`; run the job on another node, or set {target} again with \
-         `--node KEY=VALUE` and one of that node's labels"
+        "the {id} isn't available on the reserved node `{}`; run the job on another node, or create a separate {kind} for \
+         that node with `--node KEY=VALUE` and one of its labels",
+        node.name
     )
+}
+
+/// Returns a reserved node if only such nodes have the labels that a job requires, and none may receive a definition.
+#[must_use]
+pub fn withheld_from_all_nodes<'a>(ledger: &'a Ledger, required: &Labels, id: &DocumentId) -> Option<&'a NodeRow> {
+    only_reserved(ledger, required).filter(|_| !names_nodes(labels_among(ledger, &Planned::new(), id).keys()))
+}
+
+fn only_reserved<'a>(ledger: &'a Ledger, required: &Labels) -> Option<&'a NodeRow> {
+    let mut matching = ledger.nodes().filter(|row| row.has_labels(required));
+    matching.next().filter(|first| first.is_reserved() && matching.all(NodeRow::is_reserved))
 }
 
 impl Access<'_> {
@@ -59,9 +70,8 @@ impl Access<'_> {
         let is_closed = |id: &DocumentId| !names_nodes(labels_among(self.ledger, self.planned, id).keys());
         let Some(closed) = secrets.chain(near).find(is_closed) else { return Ok(()) };
 
-        let matching: Vec<&NodeRow> = self.ledger.nodes().filter(|row| row.has_labels(required)).collect();
-        if let Some(first) = matching.first().filter(|_| matching.iter().all(|row| row.is_reserved())) {
-            return Err(SpecError::field(Cause::Forbidden, "/requires/labels", withheld(&closed, first)));
+        if let Some(first) = only_reserved(self.ledger, required) {
+            return Err(SpecError::field(Cause::Invalid, "/requires/labels", withheld(&closed, first)));
         }
         spec.options.get_or_insert_default().requires.fields.set(field::Unreserved(()));
         Ok(())

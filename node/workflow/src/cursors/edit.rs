@@ -121,7 +121,18 @@ pub fn set(
                 // This is the engine's list without a file, in which all files before the time count as taken.
                 records.push(put(seen_id(&key), format!("{} \n", time.0), cursor.owner()));
             }
-            _ => position.result[MARK] = spelt_like(value, before.as_deref()).into(),
+            _ => {
+                let mark = spelt_like(value, before.as_deref());
+                // This is how a stopped copy is told to continue. It must still recognise the rows near its position.
+                if before.as_ref() == Some(&mark) {
+                    let Position { former_target_key, target_key, .. } =
+                        position_of(ledger, cursor)?.unwrap_or_default();
+                    position.former_target_key = former_target_key.or(target_key).or_else(|| Some(cursor.key.clone()));
+                    let window = ledger.own_document(&seen_id(&cursor.key));
+                    records.extend(window.map(|text| put(seen_id(&key), text.to_owned(), cursor.owner())));
+                }
+                position.result[MARK] = mark.into();
+            }
         }
     }
     records.push(position.record(&key, cursor.owner()));

@@ -337,6 +337,8 @@ fn fill(task: &mut CopyTask, user: &User<'_>, opened: Opened, stores_progress: b
     CursorTask {
         commit: spec.commit(),
         mark: if is_in_cluster { position.mark() } else { None },
+        was_set: position.set_by.is_some(),
+        former_target_key: position.former_target_key,
         target_key: position.target_key.unwrap_or(cursor.key),
         path: user.lasting_path(),
         former_path: position.path,

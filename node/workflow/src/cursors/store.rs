@@ -98,6 +98,8 @@ pub(super) struct Position {
     pub(super) increments_key: Option<String>,
     /// The key in a target database, if that is another one.
     pub(super) target_key: Option<String>,
+    /// The key in a target database before somebody set the cursor to the position that it had.
+    pub(super) former_target_key: Option<String>,
     /// The path at which the files were listed.
     pub(super) path: Option<String>,
     /// The time of the newest file that was taken.

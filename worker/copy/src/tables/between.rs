@@ -61,5 +61,7 @@ fn cursor_of(task: &CopyTask) -> Option<RowCursor> {
         name: task.cursor.as_ref().map(|cursor| cursor.name.clone()).unwrap_or_default(),
         batch: task.cursor.as_ref().and_then(|cursor| cursor.batch.clone()),
         has_consumers: task.cursor.as_ref().is_some_and(|cursor| cursor.has_consumers),
+        was_set: task.cursor.as_ref().is_some_and(|cursor| cursor.was_set),
+        former_key: task.cursor.as_ref().and_then(|cursor| cursor.former_target_key.clone()),
     })
 }

@@ -168,14 +168,15 @@ async fn read(
 ) -> Result<RowRange> {
     let (spec, tally, memory) = (attempt.table.clone(), attempt.tally.clone(), attempt.spec.memory() / ROWS_SHARE);
     let boundary = attempt.task.seen.clone();
-    let cursor = attempt.task.cursor.as_ref().map(|cursor| cursor.name.clone()).unwrap_or_default();
+    let cursor = attempt.task.cursor.clone().unwrap_or_default();
     let exported = host::blocking(move || {
         let exporter = Exporter {
             login: &login,
             spec: &spec,
             export: &export,
             boundary: boundary.as_deref(),
-            cursor: &cursor,
+            cursor: &cursor.name,
+            accepts_changes: cursor.was_set,
             needs_file,
             now: (host::now().0 / 1_000) as i64,
             memory: memory as usize,

@@ -32,6 +32,10 @@ pub struct RowCursor {
     pub batch: Option<Batch>,
     /// Whether a later step of the run could read the table, and so could also empty it.
     pub has_consumers: bool,
+    /// Whether somebody has set the cursor since its last run.
+    pub was_set: bool,
+    /// Its key in the target before that.
+    pub former_key: Option<String>,
 }
 
 /// The rows that a cursor has in the target.
@@ -67,6 +71,9 @@ pub struct Between {
     /// The boundary of that mark. It is `None` if this run can't store one.
     boundary: Option<String>,
     cursor_name: String,
+    accepts_changes: bool,
+    /// Whether the table is meant to keep its rows, so that an empty one needs all of them again.
+    may_reload: bool,
     /// Set for a direct upsert with a cursor: its row, and what that has.
     history: Option<(Mark, History)>,
     /// Whether the table has rows to compare.
@@ -140,6 +147,11 @@ impl Between {
                 let in_target = stored.mark.with_key(&boundary_key(&cursor.key)).read(&mut *session)?;
                 boundary = boundary.map(|_| in_target.unwrap_or_default());
                 job.stamp.iter_mut().for_each(|stamp| stamp.is_checked = false);
+            } else if let Some(former) = &cursor.former_key
+                && stored.mark.with_key(former).read(&mut *session)? == start
+            {
+                // A cursor that was set to its own position keeps its window.
+                boundary = stored.mark.with_key(&boundary_key(former)).read(&mut *session)?.or(boundary);
             }
         }
 
@@ -157,6 +169,8 @@ impl Between {
             new_batch: None,
             start,
             boundary,
+            accepts_changes: cursor.as_ref().is_some_and(|cursor| cursor.was_set),
+            may_reload: false,
             history: None,
             now: 0,
             files: Vec::new(),
@@ -183,7 +197,8 @@ impl Between {
         let was_consumed = cursor.batch.as_ref().is_some_and(|batch| batch.leftover.is_none());
         history.keeps_rows |= self.has_rows && has_loaded_rows && was_consumed;
 
-        if !self.has_rows && has_loaded_rows && (history.keeps_rows || !cursor.has_consumers) {
+        self.may_reload = has_loaded_rows && (history.keeps_rows || !cursor.has_consumers);
+        if !self.has_rows && self.may_reload {
             (self.start, self.boundary) = (None, Some(String::new()));
             history = History::default();
         }
@@ -231,10 +246,11 @@ impl Between {
         create: &(dyn Fn() -> Result<File> + Sync),
     ) -> Result<()> {
         let history = self.history.as_ref().map(|(_, history)| history);
-        let verifier = match self.has_rows {
+        let mut verifier = match self.has_rows {
             true => Verifier::new(&mut *self.target.connect()?, &self.target, (export, &self.load), history, now)?,
             false => None,
         };
+        verifier.iter_mut().for_each(|verifier| verifier.may_reload = self.may_reload);
 
         let export = &export.clone().continued_at(self.start.clone());
         let files = Mutex::new(Vec::new());
@@ -250,6 +266,7 @@ impl Between {
             export,
             boundary,
             cursor: &self.cursor_name,
+            accepts_changes: self.accepts_changes,
             needs_file: false,
             now,
             memory: 0,
@@ -276,14 +293,14 @@ impl Between {
     /// # Errors
     /// If the database refuses the statement.
     pub fn create_table(&self) -> Result<Option<String>> {
-        let Exported { columns, added_columns, native_types, .. } = &self.exported;
+        let Exported { columns, native_types, .. } = &self.exported;
         let mut columns = columns.clone();
         for column in columns.iter_mut().filter(|_| matches!(self.target.database, Database::Postgres(_))) {
             if let Some(name) = native_types.get(&column.name) {
                 column.kind = Type::Native(name.clone());
             }
         }
-        NewTable::create_or_extend(&self.target, &self.load, !self.job.dry_run, columns, added_columns)
+        NewTable::create_or_extend(&self.target, &self.load, !self.job.dry_run, columns)
     }
 
     /// Inserts the rows, and leaves the commit to the caller. If an earlier attempt has committed, this returns no
@@ -343,11 +360,12 @@ impl Between {
         let mut history = History { rows: before.rows + self.tally.rows(), ..before.clone() };
         if let Some(findings) = &self.exported.findings {
             (history.compared_at, history.rows) = (self.now, findings.rows);
+            history.lowest.clone_from(&findings.lowest);
             history.tried.clone_from(&findings.set_aside);
             history.tried.extend(findings.attempts.iter().filter(|_| self.tally.bad_rows() > 0));
         } else if !self.has_rows {
             // An empty table has just got all its rows.
-            history.compared_at = self.now;
+            (history.compared_at, history.lowest) = (self.now, self.exported.lowest.clone());
         }
         loader.write_mark(row, &serde_json::json!(history).to_string())
     }

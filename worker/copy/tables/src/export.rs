@@ -3,6 +3,7 @@
 mod boundary;
 mod columns;
 mod digest;
+mod earlier;
 mod fingerprint;
 mod late_rows;
 mod reach;
@@ -46,6 +47,8 @@ pub struct Exporter<'a> {
     pub boundary: Option<&'a str>,
     /// The cursor's name, for errors.
     pub cursor: &'a str,
+    /// Whether somebody has set the cursor since its last run.
+    pub accepts_changes: bool,
     /// Whether a run without rows delivers an empty file, so that readers find the columns.
     pub needs_file: bool,
     /// The seconds since 1970.
@@ -75,8 +78,8 @@ pub struct PartFile {
 pub(crate) struct Exported {
     pub(crate) range: RowRange,
     pub(crate) columns: Vec<Column>,
-    /// The columns that the last run didn't have.
-    pub(crate) added_columns: Vec<String>,
+    /// The lowest value of the `since` column, if the run has read all rows for a verified load.
+    pub(crate) lowest: Option<String>,
     /// The types that the same kind of database can keep, by column.
     pub(crate) native_types: BTreeMap<String, String>,
     /// Set if the destination was compared with the source.
@@ -121,12 +124,15 @@ impl Exporter<'_> {
         let since = self.since(&mut *first, is_verified, open)?;
         let increment = since.as_ref().map(|since| since.plan(&mut selection, &mut *first)).transpose()?;
         let Increment { mut range, window, is_source_behind } = increment.unwrap_or_default();
-        let added_columns = window.as_ref().map(|window| window.added_columns.clone()).unwrap_or_default();
+        let is_first_load =
+            window.is_some() && range.from.is_none() && since.as_ref().is_some_and(|since| since.upserts);
+        let lowest = since.as_ref().filter(|_| is_first_load).map(|since| selection.lowest(&mut *first, since.column));
+        let lowest = lowest.transpose()?.flatten();
 
         let progress = Progress {
             start: range.from.as_deref().filter(|_| window.is_some()),
             mark: range.to.as_deref(),
-            has_new_columns: !added_columns.is_empty(),
+            has_new_columns: window.as_ref().is_some_and(|window| window.has_new_columns),
             may_be_outdated: is_source_behind && window.as_ref().is_some_and(|window| window.has_late_rows),
         };
         let findings = verifier.map(|verifier| verifier.run(&mut *first, &selection, &progress, self.create));
@@ -165,7 +171,7 @@ impl Exporter<'_> {
         if self.tally.rows() == 0 && self.tally.bad_rows() == 0 && (self.export.after.is_none() || self.needs_file) {
             (self.deliver)(PartFile { part: 0, number: 0, file: empty.finish()? })?;
         }
-        Ok(Exported { range, columns: selection.columns, added_columns, native_types, findings })
+        Ok(Exported { range, columns: selection.columns, lowest, native_types, findings })
     }
 
     fn is_sqlite(&self) -> bool {
@@ -198,6 +204,7 @@ impl Exporter<'_> {
             takes_text: self.is_sqlite(),
             boundary: self.boundary,
             cursor: self.cursor,
+            accepts_changes: self.accepts_changes,
             written_query: if let Relation::Query(query) = &written.relation { query } else { "" },
             key,
             left_out: renamed.filter(|(_, new)| new.is_none()).map(|(name, _)| name.to_lowercase()).collect(),

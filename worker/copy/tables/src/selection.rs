@@ -88,6 +88,16 @@ impl Selection {
         )))
     }
 
+    pub(crate) fn lowest(&self, session: &mut dyn Session, name: &str) -> Result<Option<String>> {
+        let (column, mut lowest) = (row::find(&self.columns, name)?, None);
+        let query = self.select(&format!("min({})", session.quote(&column.name)), None);
+        session.read(&query, std::slice::from_ref(column), &mut |row| {
+            lowest = row.value(0).map(str::to_owned);
+            Ok(())
+        })?;
+        Ok(lowest)
+    }
+
     /// Returns up to `parts` queries for ranges of equal width. The outer ranges are open, and the first has the NULLs.
     pub(crate) fn split(&self, session: &mut dyn Session, name: &str, parts: u32) -> Result<Vec<String>> {
         let (column, kind) = self.ordered(session, name, false)?;

@@ -35,6 +35,8 @@ pub(crate) struct History {
     pub(crate) rows: u64,
     /// Whether the table has kept its rows from one run to the next, unlike a staging table.
     pub(crate) keeps_rows: bool,
+    /// The source's lowest `since` value then. An older row was never loaded, so it can't have been pruned.
+    pub(crate) lowest: Option<String>,
     /// Hashes the versions that a load with bad rows has tried. Those that are still missing aren't tried again.
     pub(crate) tried: Vec<u32>,
 }
@@ -64,8 +66,9 @@ pub(crate) struct Verifier {
     since: Option<String>,
     /// The field `since.after`.
     first_after: Option<String>,
-    /// See [`History::tried`].
-    tried: Vec<u32>,
+    history: History,
+    /// Whether a table without any of the source's rows has been emptied by mistake.
+    pub(crate) may_reload: bool,
     is_due: bool,
 }
 
@@ -106,7 +109,8 @@ impl Verifier {
             zone: session.zone()?,
             since,
             first_after: export.after.clone(),
-            tried: history.map(|history| history.tried.clone()).unwrap_or_default(),
+            history: history.cloned().unwrap_or_default(),
+            may_reload: false,
             is_due: history.is_none_or(|history| history.is_due(now)),
         }))
     }
@@ -146,7 +150,8 @@ impl Verifier {
 
         let mut normalizer = Normalizer::new(self.zone.clone());
         let mut version_of = |value: Option<&str>| Some(normalizer.version(Some(value?), &narrow.version.as_ref()?.1));
-        let [start, mark, floor] = [progress.start, progress.mark, self.first_after.as_deref()].map(&mut version_of);
+        let values = [progress.start, progress.mark, self.first_after.as_deref(), self.history.lowest.as_deref()];
+        let [start, mark, floor, lowest_loaded] = values.map(&mut version_of);
 
         let deleted_at = self.mapping.in_destination(DELETED_AT).filter(|_| self.load.deleted == Deleted::Mark);
         let stored = pairs.iter().map(|(_, column)| column).chain(&deleted_at);
@@ -154,27 +159,32 @@ impl Verifier {
         let marked_at = deleted_at.as_ref().map(|_| pairs.len());
 
         let columns: Vec<Column> = pairs.iter().map(|(at, _)| source.columns[*at].clone()).collect();
-        let ((in_source, newest), (in_destination, oldest)) = compare::both(
+        let ((in_source, newest, lowest), (in_destination, oldest)) = compare::both(
             || self.read_source(session, source, &columns, &narrow, mark, create),
             || self.read_destination(&mut destination, &narrow, marked_at, create),
         )?;
 
-        let limits = Limits { start, mark, floor, newest, oldest, tolerance: tolerance(&narrow) };
+        let limits = Limits { start, mark, floor, lowest_loaded, newest, oldest, tolerance: tolerance(&narrow) };
         let (source_rows, destination_rows) = (in_source.rows(), in_destination.rows());
-        let mut judge = Judge::new(limits, &self.tried, refills, self.load.deleted != Deleted::Keep);
+        let mut judge = Judge::new(limits, &self.history.tried, refills, self.load.deleted != Deleted::Keep);
         in_source.join(in_destination, &mut |key, version, stored| judge.visit(key, version, stored))?;
 
+        if self.may_reload {
+            judge.reload_if_emptied();
+        }
+
         let (mut findings, gone) = judge.finish(whole, Normalizer::new(self.zone.clone()), session.is_replica()?);
-        findings.rows = source_rows.max(destination_rows);
+        (findings.rows, findings.lowest) = (source_rows.max(destination_rows), lowest);
         if self.load.deleted != Deleted::Keep && findings.counts.deleted > 0 {
             removal::check_size(&self.load, findings.counts.deleted, source_rows, destination_rows)?;
+            findings.counts.removed = findings.counts.deleted;
             let is_gone = |row: &row::Row| gone.contains(&normalizer.hash(row, &narrow.key));
             findings.removal = Some(Removal::plan(&mut destination, &self.load, &self.mapping.key, is_gone)?);
         }
         Ok(Some(findings))
     }
 
-    /// Also returns the highest version up to the mark.
+    /// Also returns the highest version up to the mark, and the lowest `since` value.
     fn read_source<'a>(
         &self,
         session: &mut dyn Session,
@@ -183,17 +193,21 @@ impl Verifier {
         layout: &Layout,
         mark: Option<i128>,
         create: Create<'a>,
-    ) -> Result<(Spool<'a>, i128)> {
+    ) -> Result<(Spool<'a>, i128, Option<String>)> {
         let (mut spool, mut normalizer, mut newest) =
             (Spool::new(create), Normalizer::new(self.zone.clone()), NO_VERSION);
+        let mut lowest = (i128::MAX, None);
         session.read(&source.project(session, columns), columns, &mut |row| {
             let (key, version) = layout.of(row, &mut normalizer);
             if Some(version) <= mark {
                 newest = newest.max(version);
             }
+            if version != NO_VERSION && version < lowest.0 {
+                lowest = (version, row.values().next_back().flatten().map(str::to_owned));
+            }
             spool.add(key, version)
         })?;
-        Ok((spool, newest))
+        Ok((spool, newest, lowest.1))
     }
 
     /// Also returns the lowest version. A row that is marked as deleted is left out, so it is repaired if it returns.

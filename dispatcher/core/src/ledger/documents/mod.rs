@@ -131,7 +131,12 @@ impl Ledger {
         let known = self.documents.rows.get(&id);
         if known.is_none_or(|known| known.version <= version) && !self.lacks_owner(given.owner()) {
             let last_use = known.and_then(|known| known.last_use).filter(|_| content.is_some());
-            let (updated_at, changed) = (self.now(), self.stamp());
+            // A new scope is no new value, so nothing that uses the secret is out of date.
+            let text = |content: &Option<Document>| content.as_ref().map(|content| content.text.clone());
+            let may_keep_time = id.kind == DocumentKind::Secret && self.entry_has(Feature::ClosedAccess);
+            let same_value = known
+                .filter(|known| may_keep_time && known.version == version && text(&known.content) == text(&content));
+            let (updated_at, changed) = (same_value.map_or(self.now(), |known| known.updated_at), self.stamp());
             let mut fields = self.set_now(known.map(|known| &known.fields));
             fields.inherit(&given);
             if self.entry_has(Feature::MergeByTime) {

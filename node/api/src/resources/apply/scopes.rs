@@ -16,10 +16,13 @@ pub(super) fn implied(
     id: &DocumentId,
     stored: Option<&Document>,
 ) -> Result<Vec<QueuePattern>, Problem> {
-    let is_team = caller.is_limited() || caller.admin_queues().is_some_and(|queues| !queues.is_empty());
+    // With teams, Relais may have chosen the scope itself, and the file was never meant to have one.
+    let has_teams = caller.is_limited() || !ledger.team_queues().is_empty();
     match (owner, stored) {
         (Owner::Declared(queues), _) if !queues.is_empty() => Ok(queues.clone()),
-        (_, Some(stored)) if stored.queues.is_empty() || is_team || owner.team().is_some() => Ok(stored.queues.clone()),
+        (_, Some(stored)) if stored.queues.is_empty() || has_teams || owner.team().is_some() => {
+            Ok(stored.queues.clone())
+        }
         (_, Some(_)) => Err(must_name_limit(id, "queues", "[]")),
         (Owner::Known(queues), None) if !queues.is_empty() => Ok(queues.clone()),
         (Owner::None | Owner::Declared(_) | Owner::Known(_), None) => queues_if_left_out(ledger, caller, id, None),

@@ -6,7 +6,8 @@ use super::uses::{needed_by, secrets_of};
 use crate::backend::Backend;
 use crate::commit::wait_until_applied;
 use crate::http::problem::Problem;
-use crate::{Api, read};
+use crate::queue_access::in_words;
+use crate::{Api, audit, read};
 use relais_core::ledger::Ledger;
 use relais_protocol::access::document::{Document, DocumentChange, DocumentId, DocumentKind};
 use relais_protocol::access::guard::Guard;
@@ -15,13 +16,11 @@ use relais_protocol::ids::JobId;
 use relais_protocol::jobs::spec::QueueName;
 use relais_protocol::queues::queue::QueuePattern;
 use relais_protocol::record::{Outcome, Record};
-use relais_spec::access::names_any;
+use relais_spec::access::{NO_QUEUE, names_any};
 use std::collections::BTreeSet;
 use std::sync::Weak;
 use std::time::Duration;
 
-/// The scope of a definition that no queue uses. An empty scope would mean all queues.
-const NO_QUEUE: &str = "relais.unused";
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How many jobs are read while the ledger is locked.
 const JOBS_PER_PAGE: usize = 500;
@@ -42,8 +41,8 @@ pub async fn keep_definitions_scoped(api: Weak<Api>) {
     }
 }
 
-/// Returns the definitions that it has limited.
-pub(crate) async fn limit_unscoped(api: &Api) -> Result<Vec<DocumentId>, Problem> {
+/// Returns the definitions that it has limited, each with its new scope.
+pub(crate) async fn limit_unscoped(api: &Api) -> Result<Vec<(DocumentId, Vec<QueuePattern>)>, Problem> {
     if unscoped(&api.backend.ledger()).is_empty() {
         return Ok(Vec::new());
     }
@@ -61,13 +60,15 @@ pub(crate) async fn limit_unscoped(api: &Api) -> Result<Vec<DocumentId>, Problem
     let ids = unscoped(&api.backend.ledger());
     for id in ids {
         let Some((guard, change)) = plan(&api.backend.ledger(), &id, &needs) else { continue };
-        let queues = change.content.as_ref().map(|content| crate::queue_access::in_words(&content.queues));
+        let queues = change.content.as_ref().map(|content| content.queues.clone()).unwrap_or_default();
 
         let committed = api.backend.propose(guard, vec![Record::DocumentChanged(Box::new(change))]).await?;
         wait_until_applied(api, committed.index).await;
         if committed.outcomes.each == [Outcome::Done] {
-            tracing::info!(definition = %id, queues, "limited a definition to the queues that use it");
-            limited.push(id);
+            let target = format!("{id} to {}", in_words(&queues));
+            tracing::info!("limited the {target}");
+            audit::own_change(api, "limitDefinition", target).await;
+            limited.push((id, queues));
         }
     }
     Ok(limited)

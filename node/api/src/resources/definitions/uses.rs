@@ -7,11 +7,12 @@ use relais_core::ledger::{Ledger, ScheduleStatus};
 use relais_protocol::access::document::{Document, DocumentId, DocumentKind, DocumentRow};
 use relais_protocol::alerts::alert_rule::AlertRule;
 use relais_protocol::jobs::file::FileHash;
-use relais_protocol::jobs::spec::{JobSpec, QueueName};
+use relais_protocol::jobs::kind::JobKind;
+use relais_protocol::jobs::spec::{JobSpec, Labels, QueueName};
 use relais_protocol::queues::queue::{QueuePattern, selects};
 use relais_protocol::schedules::schedule::{SCHEDULES_MAX, Schedule, ScheduleName};
 use relais_protocol::workflows::artifacts::KeepIn;
-use relais_spec::access::{documents_in_payload, opens_its_secrets};
+use relais_spec::access::{documents_in_payload, opens_its_secrets, withheld_from_all_nodes};
 use relais_workflow::{Workflow, check_scan, possible_jobs};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -95,6 +96,8 @@ struct Needs {
     documents: BTreeSet<(DocumentId, QueueName)>,
     /// The secrets of connections that can use them from any queue.
     passwords: BTreeSet<DocumentId>,
+    /// What a job's own node must receive, with the labels that the job requires.
+    on_nodes: Vec<(DocumentId, Labels)>,
     /// The stores in `keep_in`. Whether a queue needs their connections depends on the cluster's settings.
     stores: Vec<(QueueName, KeepIn)>,
 }
@@ -140,6 +143,13 @@ impl Needs {
                 self.add(&job.queue, names.map(|name| DocumentKind::Secret.named(name)));
             }
             self.add(&job.queue, documents_in_payload(job));
+
+            // A second node can serve one end of a copy.
+            let labels = &job.options().requires.labels;
+            if !labels.is_empty() && !matches!(job.kind(), JobKind::Copy | JobKind::External) {
+                let secrets = job.secret_names().map(|name| DocumentKind::Secret.named(&name));
+                self.on_nodes.extend(secrets.chain(documents_in_payload(job)).map(|id| (id, labels.clone())));
+            }
         }
     }
 
@@ -168,7 +178,7 @@ impl Needs {
 
     fn lacks(self, ledger: &Ledger) -> Vec<String> {
         let mut lacks = Vec::new();
-        let Self { documents, passwords, .. } = self.with_secrets_of_connections(ledger);
+        let Self { documents, passwords, on_nodes, .. } = self.with_secrets_of_connections(ledger);
         for (id, queue) in documents {
             match ledger.document(&id) {
                 None => lacks.push(format!("the {id}")),
@@ -179,6 +189,10 @@ impl Needs {
             }
         }
         lacks.extend(passwords.iter().filter(|id| ledger.document(id).is_none()).map(|id| format!("the {id}")));
+        for (id, labels) in on_nodes.iter().filter(|(id, _)| ledger.document(id).is_some()) {
+            let reserved = withheld_from_all_nodes(ledger, labels, id);
+            lacks.extend(reserved.map(|node| format!("access to the {id} on the reserved node `{}`", node.name)));
+        }
         lacks.dedup();
         lacks
     }

@@ -351,6 +351,8 @@ struct CopyResult {
 #[derive(Deserialize)]
 struct Verification {
     repaired: u64,
+    removed: u64,
+    pruned: u64,
 }
 
 impl CopyResult {
@@ -370,10 +372,16 @@ fn describe_copy(job: &Job, step: &Step) -> Option<String> {
         (Some(count), Some(file)) => sentences.push(format!("{count} bad rows were set aside in {file}")),
         _ => {}
     }
-    match verification.map(|verification| verification.repaired) {
-        None | Some(0) => {}
-        Some(1) => sentences.push("1 row was repaired".to_owned()),
-        Some(count) => sentences.push(format!("{count} rows were repaired")),
+    if let Some(Verification { repaired, removed, pruned }) = verification {
+        for (count, outcome) in
+            [(repaired, "repaired"), (removed, "deleted, as in the source"), (pruned, "left out as pruned")]
+        {
+            match count {
+                0 => {}
+                1 => sentences.push(format!("1 row was {outcome}")),
+                _ => sentences.push(format!("{count} rows were {outcome}")),
+            }
+        }
     }
     sentences.extend(warning);
 

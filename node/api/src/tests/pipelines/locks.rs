@@ -316,7 +316,7 @@ fn copy_into(table: &str, more: Value) -> Value {
 async fn start_twice(definition: Value) -> TestServer {
     let server = with_database().await;
     put(&server, "main", definition).await;
-    for time in ["2021-03-01T22:00:00Z", "2021-03-02T22:00:00Z"] {
+    for time in ["03-01T22:00", "03-02T22:00"] {
         start(&server, "main", time).await;
     }
     decide_all(&server);
@@ -356,11 +356,11 @@ async fn a_lock_covers_only_the_actual_table_once_its_name_is_known() {
         json!({"steps": {"find": {"run": ":"}, "pull": pull, "merge": {"needs": "pull", "run": ":"}}}),
     )
     .await;
-    start(&server, "main", "2021-03-01T22:00:00Z").await;
+    start(&server, "main", "03-01T22:00").await;
     decide_all(&server);
     for name in ["north", "south"] {
         put(&server, name, json!({"steps": {"pull": {"copy": copy_into(&format!("stage_{name}"), json!({}))}}})).await;
-        start(&server, name, "2021-03-01T22:00:00Z").await;
+        start(&server, name, "03-01T22:00").await;
     }
     decide_all(&server);
     assert_eq!(open_steps(&server), ["main.find"]);

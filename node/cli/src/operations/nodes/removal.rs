@@ -116,9 +116,8 @@ fn print_removed(printer: Printer, name: &str, response: &Response) -> Result<()
                 None => format!("{name} was removed; another machine can now join with that name"),
             })?;
             if let Some(token) = removed.revoked_token {
-                printer.note(&one_line(&format!(
-                    "relais: revoked its join token {token}; to add a node, run `relais token create`"
-                )));
+                printer
+                    .note(&one_line(&format!("relais: revoked its join token {token}; a replacement needs a new one")));
             }
         }
     }

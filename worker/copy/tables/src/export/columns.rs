@@ -19,8 +19,13 @@ impl Columns {
         self.0.iter().find(|(own, _)| own == name).map(|(_, family)| family.as_str())
     }
 
-    pub(super) fn added_since(&self, earlier: &Self) -> Vec<String> {
-        self.0.iter().map(|(name, _)| name.clone()).filter(|name| earlier.family_of(name).is_none()).collect()
+    /// Returns the position of each column among others, unless one is missing.
+    pub(super) fn positions_in(&self, all: &[Column]) -> Option<Vec<usize>> {
+        self.0.iter().map(|(name, _)| all.iter().position(|column| column.name == *name)).collect()
+    }
+
+    pub(super) fn has_more_than(&self, earlier: &Self) -> bool {
+        self.0.iter().any(|(name, _)| earlier.family_of(name).is_none())
     }
 
     /// Describes each column that was dropped or retyped, unless the copy now leaves it out.

@@ -22,6 +22,15 @@ impl Fingerprint {
         Self { identity, content: hash_in(buffer, row.values()) }
     }
 
+    /// Returns the fingerprint that a row with only these columns would have.
+    pub(super) fn with_content_of(self, row: &Row, columns: &[usize], buffer: &mut Vec<u8>) -> Self {
+        Self { content: hash_in(buffer, columns.iter().map(|at| row.value(*at))), ..self }
+    }
+
+    pub(super) fn without_identity(self) -> Self {
+        Self { identity: self.content, ..self }
+    }
+
     pub(super) fn without_content(self) -> Self {
         Self { content: 0, ..self }
     }

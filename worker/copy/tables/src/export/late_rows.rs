@@ -12,7 +12,7 @@ pub(super) struct Policy {
     pub(super) may_repeat: bool,
     /// Whether the source has a primary key. Such a source is a table, so it has no column like `now()`.
     pub(super) has_key: bool,
-    /// False after the columns have changed.
+    /// False after a column was dropped or retyped.
     pub(super) has_comparable_contents: bool,
     pub(super) is_time: bool,
 }
@@ -37,6 +37,8 @@ pub(super) struct Late {
     pub(super) ignores_contents: bool,
     /// Whether a known row has other contents now, although updates aren't followed.
     pub(super) has_ignored_changes: bool,
+    /// Why some rows can't be delivered exactly once. They are left out.
+    pub(super) doubt: Option<&'static str>,
     /// The rows that are gone, and that no other version has replaced.
     pub(super) absent: Vec<Fingerprint>,
 }
@@ -50,9 +52,7 @@ struct Counts {
 }
 
 impl Reread {
-    /// # Errors
-    /// Says why the rows can't be delivered exactly once.
-    pub(super) fn late_rows(self, policy: Policy) -> Result<Late, &'static str> {
+    pub(super) fn late_rows(self, policy: Policy) -> Late {
         let mut counts: HashMap<u32, Counts> = HashMap::new();
         self.unknown.iter().for_each(|row| counts.entry(row.identity).or_default().unknown += 1);
         self.gone.iter().for_each(|row| counts.entry(row.identity).or_default().gone += 1);
@@ -64,7 +64,8 @@ impl Reread {
         let is_volatile = !policy.has_key && self.known.is_empty() && has_replacements;
         let has_similar_size = !self.gone.is_empty() && self.unknown.len() > 1.max(self.gone.len() / 2);
         if policy.is_time && !policy.may_repeat && self.known.is_empty() && !has_replacements && has_similar_size {
-            return Err("all of the most recent rows have other times now, as after a change of time zone");
+            let doubt = Some("all of the most recent rows have other times now, as after a change of time zone");
+            return Late { doubt, ..Late::default() };
         }
 
         let mut late = Late { ignores_contents: is_volatile || !policy.has_comparable_contents, ..Late::default() };
@@ -74,9 +75,13 @@ impl Reread {
             let is_new = known + gone == 0;
             if is_new || (late.ignores_contents && policy.may_repeat) {
                 late.identities.insert(row.identity);
-            } else if late.ignores_contents && unknown > gone {
-                return Err("a row was added among others with the same value, and their contents can't be compared");
-            } else if late.ignores_contents || (!policy.follows_updates && (known, unknown, gone) == (0, 1, 1)) {
+            } else if late.ignores_contents && gone > 0 && unknown > gone {
+                late.doubt =
+                    Some("a row was added among others with the same value, and their contents can't be compared");
+                continue;
+            } else if (late.ignores_contents && gone > 0)
+                || (!policy.follows_updates && (known, unknown, gone) == (0, 1, 1))
+            {
                 late.has_ignored_changes = true;
                 continue;
             } else {
@@ -87,7 +92,7 @@ impl Reread {
 
         late.rows = exact.into_iter().collect();
         late.absent = self.gone.into_iter().filter(|row| counts[&row.identity].unknown == 0).collect();
-        Ok(late)
+        late
     }
 }
 
@@ -107,7 +112,8 @@ mod tests {
         let rows =
             |pairs: &[(u32, u32)]| pairs.iter().map(|&(identity, content)| Fingerprint { identity, content }).collect();
         let [known, unknown, gone] = groups.map(rows);
-        Reread { known, unknown, gone }.late_rows(policy).map(|late| late.count)
+        let late = Reread { known, unknown, gone }.late_rows(policy);
+        late.doubt.map_or(Ok(late.count), Err)
     }
 
     #[test]

@@ -28,7 +28,7 @@ pub struct RowRange {
     pub to: Option<String>,
     /// What the next run needs in order to recognise the newest of these rows.
     pub boundary: Option<String>,
-    /// Says why an export without a cursor has left some rows to the next one.
+    /// Says why some rows were left out.
     pub warning: Option<&'static str>,
 }
 
@@ -48,6 +48,8 @@ pub(super) struct Since<'a> {
     pub(super) boundary: Option<&'a str>,
     /// The cursor's name, for errors.
     pub(super) cursor: &'a str,
+    /// Whether somebody has set the cursor since its last run, which is how they tell it to continue.
+    pub(super) accepts_changes: bool,
     /// The query before its parameters and placeholders were filled in. It is empty for a table.
     pub(super) written_query: &'a str,
     /// The columns of the source's primary key, if they are known.
@@ -99,13 +101,32 @@ impl Since<'_> {
         let Some(stored) = self.boundary else { return self.plan_without_cursor(selection, session) };
 
         let stored = Boundary::read(stored, self.after)?;
-        self.check_columns(&selection.columns, stored.as_ref())?;
-        let Some(marks) = self.marks(selection, session, stored.as_ref().and_then(|stored| stored.edge.as_deref()))?
-        else {
-            return Ok(Increment::default());
-        };
+        let losses = self.lost_columns(&selection.columns, stored.as_ref());
+        let increment = self.plan_with_window(selection, session, stored);
+        let doubt = increment.as_ref().ok().and_then(|increment| increment.window.as_ref()?.doubt.as_deref());
+        match (losses, doubt) {
+            _ if self.accepts_changes => increment,
+            (Some(losses), doubt) => Err(self.columns_changed(&losses, doubt)),
+            (None, Some(doubt)) => Err(self.cannot_tell(doubt)),
+            (None, None) => increment,
+        }
+    }
+
+    fn plan_with_window(
+        &self,
+        selection: &Selection,
+        session: &mut dyn Session,
+        stored: Option<Boundary>,
+    ) -> Result<Increment> {
+        let edge = stored.as_ref().and_then(|stored| stored.edge.as_deref());
+        let Some(marks) = self.marks(selection, session, edge)? else { return Ok(Increment::default()) };
         let window = Window::open(selection, session, self, &marks, stored)?;
-        let range = RowRange { from: marks.start, to: Some(marks.mark), ..RowRange::default() };
+
+        let warning = window
+            .doubt
+            .as_ref()
+            .map(|_| "because the cursor was set, rows that can't be told apart count as delivered");
+        let range = RowRange { from: marks.start, to: Some(marks.mark), boundary: None, warning };
         Ok(Increment { range, window: Some(window), is_source_behind: marks.is_source_behind })
     }
 
@@ -167,6 +188,7 @@ impl Since<'_> {
         let Some(mark) = self.higher(newest.first().cloned(), &kind) else { return Ok(None) };
         let is_id = !Reach { now: self.now, is_verified: false }.is_time(&mark);
         if is_id
+            && !self.accepts_changes
             && newest.is_empty()
             && edge.is_some()
             && !self.newest_values(selection, session, None, None, 1)?.is_empty()
@@ -257,26 +279,30 @@ impl Since<'_> {
     }
 
     /// A merge would overwrite the values of a dropped column with NULL, and mix those of a retyped one.
-    fn check_columns(&self, all: &[Column], stored: Option<&Boundary>) -> Result<()> {
+    fn lost_columns(&self, all: &[Column], stored: Option<&Boundary>) -> Option<String> {
         // Whoever edits the query has chosen its columns.
-        let stored = stored.and_then(|stored| stored.details.as_ref());
-        let Some(stored) = stored.filter(|stored| stored.query == fingerprint::hash([self.written_query])) else {
-            return Ok(());
-        };
-
+        let stored =
+            stored?.details.as_ref().filter(|stored| stored.query == fingerprint::hash([self.written_query]))?;
         let losses = self.copied_columns(all).losses_since(&stored.columns, |name| self.leaves_out(name));
-        if losses.is_empty() {
-            return Ok(());
-        }
-        let (name, mark) = (self.cursor, self.after.unwrap_or_default());
-        Err(Error::Fatal(format!(
-            "the source has changed: {}. Check the destination and any merge. Then run `relais cursors set {name} \
-             '{mark:.200}'` to continue, or `relais cursors reset {name}` to copy everything again",
-            losses.join(", and ")
-        )))
+        (!losses.is_empty()).then(|| losses.join(", and "))
     }
 
-    pub(super) fn cannot_tell(&self, why: &str) -> Error {
+    fn columns_changed(&self, losses: &str, doubt: Option<&str>) -> Error {
+        let (name, mark) = (self.cursor, self.after.unwrap_or_default());
+        let cost = match doubt {
+            Some(doubt) => format!(". Continuing would skip some rows, because {doubt}"),
+            None if self.upserts || self.lookback.is_some() => String::new(),
+            None => {
+                format!(". Continuing delivers all new rows, but skips changes that have kept their `{}`", self.column)
+            }
+        };
+        Error::Fatal(format!(
+            "the source has changed: {losses}. Adapt the destination's columns and any merge. Then run `relais cursors \
+             set {name} '{mark:.200}'` to continue, or `relais cursors reset {name}` to copy everything again{cost}"
+        ))
+    }
+
+    fn cannot_tell(&self, why: &str) -> Error {
         let (name, mark) = (self.cursor, self.after.unwrap_or_default());
         Error::Fatal(format!(
             "can't tell which rows are new, because {why}. If the destination can take a row twice, add `upsert` or a \

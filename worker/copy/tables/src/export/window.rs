@@ -11,9 +11,10 @@
 //!                                      │ remembered for the next run
 //! ```
 
-use super::boundary::{Absent, Boundary, Collector, Details, ROWS_MAX};
+use super::boundary::{Absent, Boundary, Collector, ROWS_MAX};
 use super::digest::Digest;
-use super::fingerprint::{self, Counted, Fingerprint, Fingerprints};
+use super::earlier::{Earlier, Source, Translation};
+use super::fingerprint::{Counted, Fingerprint, Fingerprints};
 use super::late_rows::{Late, Policy, Reread};
 use super::reach::Reach;
 use super::since::{Marks, Since};
@@ -39,6 +40,9 @@ pub(crate) struct Window {
     old_mark: Option<Position>,
     mark: Position,
     edge: Option<Position>,
+    translation: Translation,
+    /// Says why some late rows can't be delivered exactly once. The run must fail, unless the user has accepted that.
+    pub(super) doubt: Option<String>,
     repeated: Repeated,
     /// Whether the last run delivered rows above its mark.
     had_rows_ahead: bool,
@@ -47,7 +51,7 @@ pub(crate) struct Window {
     pub(super) lower_bound: Option<String>,
     /// Whether any row at or below the old mark is due.
     pub(crate) has_late_rows: bool,
-    pub(crate) added_columns: Vec<String>,
+    pub(crate) has_new_columns: bool,
     progress: Mutex<Progress>,
     next: Boundary,
 }
@@ -71,18 +75,8 @@ struct Progress {
     buffer: Vec<u8>,
 }
 
-/// What the last run stored, as far as it can be compared.
-#[derive(Default)]
-struct Earlier {
-    boundary: Boundary,
-    details: Details,
-    /// If not, the rows with NULL count as delivered.
-    knows_nulls: bool,
-    has_comparable_contents: bool,
-}
-
 impl Window {
-    /// Rereads the old window, and fails if it has changed in a way that can't be delivered exactly once.
+    /// Rereads the old window.
     pub(super) fn open(
         selection: &Selection,
         session: &mut dyn Session,
@@ -100,8 +94,8 @@ impl Window {
         let reach = Reach { now: since.now, is_verified: since.is_verified };
         let is_time = reach.is_time(&marks.mark);
         let follows_updates = since.upserts || (is_time && !since.key.contains(&cursor_column.name));
-        let mut next = describe(selection, since, &identity, follows_updates);
-        let earlier = Earlier::of(stored, &next, since, legacy_layout(selection, since, &identity));
+        let source = Source { columns: &selection.columns, identity: &identity, follows_updates, since };
+        let (mut next, earlier) = (source.describe(), source.compare_with(stored));
 
         let position = |value: Option<&str>| value.map(|value| Position::of(Some(value), &column.1));
         next.mark.clone_from(&marks.mark);
@@ -117,16 +111,14 @@ impl Window {
             old_mark: position(since.after),
             mark: Position::of(Some(&marks.mark), &column.1),
             edge: position(next.edge.as_deref()),
+            translation: earlier.translation.clone(),
+            doubt: earlier.doubt.filter(|_| !since.upserts).map(str::to_owned),
             repeated: Repeated::default(),
             had_rows_ahead: !earlier.details.ahead.0.is_empty(),
             for_digest,
             lower_bound: marks.start.clone(),
             has_late_rows: false,
-            added_columns: if has_stored_columns {
-                details.columns.added_since(&earlier.details.columns)
-            } else {
-                Vec::new()
-            },
+            has_new_columns: has_stored_columns && details.columns.has_more_than(&earlier.details.columns),
             progress: Mutex::new(Progress {
                 late: Late::default(),
                 were_ahead: earlier.details.ahead.0.iter().copied().collect(),
@@ -180,33 +172,40 @@ impl Window {
         let lowest_edge = if self.position(old_edge) < self.edge { old_edge } else { self.next.edge.as_deref() };
         let query = selection.query(Some(&since.range(selection, session, lowest_edge, since.after)?));
         let (reread, digest) = self.reread(selection, session, &query, &earlier)?;
-        let doubt = |why: &str| since.cannot_tell(why);
 
         let knows_no_row = reread.known.is_empty() && policy.has_comparable_contents;
         let mut late = Late::default();
         if reread.unknown.len() <= LATE_ROWS_MAX {
-            late = reread.late_rows(policy).map_err(doubt)?;
+            late = reread.late_rows(policy);
         } else if policy.may_repeat {
             self.repeated.everything = true;
         } else {
-            return Err(doubt("more than a million rows were added or changed below the cursor"));
+            late.doubt = Some("more than a million rows were added or changed below the cursor");
         }
-        if knows_no_row && late.has_ignored_changes && marks.is_source_behind && !policy.is_time {
+        self.doubt = self.doubt.take().or(late.doubt.map(str::to_owned));
+        if !since.accepts_changes
+            && knows_no_row
+            && late.has_ignored_changes
+            && marks.is_source_behind
+            && !policy.is_time
+        {
             return Err(since.started_over());
         }
 
         if let Some((up_to, before)) = &earlier.details.digest {
-            let goes_by_count = late.ignores_contents && policy.follows_updates || !policy.has_comparable_contents;
+            let has_other_hashes = !policy.has_comparable_contents || self.translation.lacks_identity;
+            let goes_by_count = has_other_hashes || (late.ignores_contents && policy.follows_updates);
             let buckets: BTreeSet<usize> = digest.arrivals_since(before).collect();
             let has_arrivals = if goes_by_count { digest.rows() > before.rows() } else { !buckets.is_empty() };
             if has_arrivals && !policy.may_repeat {
                 let rows = before.rows();
-                return Err(doubt(&format!(
+                self.doubt = Some(format!(
                     "a row was added or changed among {rows} recent rows, which are too many to tell apart"
-                )));
+                ));
             }
-            self.repeated.everything |= has_arrivals && goes_by_count;
-            self.repeated.buckets = has_arrivals.then(|| (up_to.clone(), buckets));
+            let repeats = has_arrivals && policy.may_repeat;
+            self.repeated.everything |= repeats && goes_by_count;
+            self.repeated.buckets = repeats.then(|| (up_to.clone(), buckets));
         }
         self.repeated.nulls = !earlier.knows_nulls && policy.may_repeat;
 
@@ -245,15 +244,16 @@ impl Window {
             }
 
             let fingerprint = Fingerprint::of(row, &self.identity, &mut progress.buffer);
+            let as_before = self.translation.apply(fingerprint, row, &mut progress.buffer);
             // The window can grow downwards. Nothing is known about those rows, so they count as delivered.
             let was_in_window = match position {
                 Position::Missing => earlier.knows_nulls,
                 _ => Some(&position) > old_edge.as_ref(),
             };
             match was_in_window {
-                true if Some(&position) <= digested_up_to => digest.add((self.for_digest)(fingerprint)),
-                true if remembered.take(fingerprint) => reread.known.push(fingerprint),
-                true if reread.unknown.len() <= LATE_ROWS_MAX => reread.unknown.push(fingerprint),
+                true if Some(&position) <= digested_up_to => digest.add((self.for_digest)(as_before)),
+                true if remembered.take(as_before) => reread.known.push(as_before),
+                true if reread.unknown.len() <= LATE_ROWS_MAX => reread.unknown.push(as_before),
                 _ => {}
             }
 
@@ -294,12 +294,13 @@ impl Window {
 
         let progress = &mut *self.progress.lock();
         let fingerprint = Fingerprint::of(row, &self.identity, &mut progress.buffer);
+        let as_before = self.translation.apply(fingerprint, row, &mut progress.buffer);
         let is_admitted = if is_new {
-            !progress.was_ahead(fingerprint)
+            !progress.was_ahead(as_before)
         } else {
             let late = &mut progress.late;
-            let is_late = late.rows.take(fingerprint) || late.identities.contains(&fingerprint.identity);
-            is_late || Some(&position) > self.start.as_ref() || self.is_repeated(&position, fingerprint)
+            let is_late = late.rows.take(as_before) || late.identities.contains(&as_before.identity);
+            is_late || Some(&position) > self.start.as_ref() || self.is_repeated(&position, as_before)
         };
         progress.has_delivered |= is_admitted;
 
@@ -349,68 +350,6 @@ impl Progress {
     fn was_ahead(&mut self, row: Fingerprint) -> bool {
         self.were_ahead.take(if self.late.ignores_contents { row.without_content() } else { row })
     }
-}
-
-impl Earlier {
-    fn of(stored: Option<Boundary>, next: &Boundary, since: &Since<'_>, legacy_layout: u32) -> Self {
-        let after = since.after.map(str::to_owned);
-        // Nothing is known about the rows up to the mark, so they count as delivered.
-        let unknown = |runs_at_mark| Self {
-            boundary: Boundary {
-                mark: after.clone().unwrap_or_default(),
-                edge: after.clone(),
-                runs_at_mark,
-                ..Boundary::default()
-            },
-            has_comparable_contents: true,
-            ..Self::default()
-        };
-        let (Some(mut boundary), Some(now)) = (stored, &next.details) else { return unknown(0) };
-
-        let Some(details) = boundary.details.as_mut().map(std::mem::take) else {
-            if boundary.layout != legacy_layout {
-                return unknown(boundary.runs_at_mark);
-            }
-            let knows_nulls = boundary.nulls.is_some();
-            let lists = boundary.absent.drain(..).map(|group| group.rows).chain(boundary.nulls.take());
-            let details = Details { rows: Fingerprints(lists.flat_map(|list| list.0).collect()), ..Details::default() };
-            return Self { boundary, details, knows_nulls, has_comparable_contents: true };
-        };
-
-        if details.identity != now.identity {
-            let mut earlier = unknown(boundary.runs_at_mark);
-            (earlier.boundary.details, earlier.details.columns) = (boundary.details, details.columns);
-            return earlier;
-        }
-        Self { has_comparable_contents: boundary.layout == next.layout, boundary, details, knows_nulls: true }
-    }
-}
-
-/// Returns a boundary that only describes the source.
-fn describe(selection: &Selection, since: &Since<'_>, identity: &[usize], follows_updates: bool) -> Boundary {
-    let all = &selection.columns;
-    let identifying = identity.iter().map(|at| all[*at].name.as_str());
-    let details = Details {
-        identity: fingerprint::hash(identifying.chain([since.written_query, since.column])),
-        query: fingerprint::hash([since.written_query]),
-        columns: since.copied_columns(all),
-        ..Details::default()
-    };
-
-    // A wider type can change how the values are spelt.
-    let kinds: Vec<String> =
-        all.iter().filter(|_| !since.takes_text).map(|column| format!("{:?}", column.kind)).collect();
-    let names = all.iter().map(|column| column.name.as_str()).chain(kinds.iter().map(String::as_str));
-    let layout = fingerprint::hash(names.chain([if follows_updates { "updates" } else { "inserts" }]));
-    Boundary { layout, details: Some(details), ..Boundary::default() }
-}
-
-/// Returns the layout that version 0.9.0 would have stored for this source.
-fn legacy_layout(selection: &Selection, since: &Since<'_>, identity: &[usize]) -> u32 {
-    let all = &selection.columns;
-    let names = all.iter().chain(identity.iter().map(|at| &all[*at])).map(|column| column.name.as_str());
-    let kind = row::find(all, since.column).map(|column| format!("{:?}", column.kind)).unwrap_or_default();
-    fingerprint::hash(names.chain([since.written_query, &kind]))
 }
 
 /// Returns the lowest of the values that the window must begin at.

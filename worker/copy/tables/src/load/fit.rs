@@ -68,7 +68,7 @@ pub(super) fn row(
             return Err(Error::bad_value(
                 name,
                 text,
-                "can't be stored exactly (set `allow_inexact` to accept the loss)",
+                "can't be stored exactly (widen the column, or set `allow_inexact` to accept the loss)",
             ));
         }
     }

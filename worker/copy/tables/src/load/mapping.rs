@@ -61,9 +61,9 @@ impl Mapping {
         self.key.iter().map(find).collect()
     }
 
-    /// Returns whether a source fills all columns of the table.
-    pub(super) fn is_filled_by(&self, source: &[Column]) -> bool {
-        self.pairs(source).len() >= self.writable_columns
+    /// Returns whether a source fills more than half of the table's columns.
+    pub(super) fn is_mostly_filled_by(&self, source: &[Column]) -> bool {
+        self.pairs(source).len() * 2 > self.writable_columns
     }
 
     /// Returns whether this is an upsert that leaves some columns of a known row as they are.

@@ -59,14 +59,11 @@ impl NewTable {
     }
 
     /// Creates the table for the columns of another database, or adds the new ones to it. Returns the statement.
-    ///
-    /// `added` names the columns that the source didn't have in the last run.
     pub(crate) fn create_or_extend(
         login: &Login,
         load: &Load,
         writes: bool,
         mut columns: Vec<Column>,
-        added: &[String],
     ) -> Result<Option<String>> {
         if load.deleted == Deleted::Mark {
             let kind = Type::Timestamp { digits: MICROSECOND_DIGITS, has_zone: true };
@@ -89,9 +86,9 @@ impl NewTable {
             return Err(Error::Fatal(why));
         }
 
-        // A table with columns of its own wasn't made from this source, and may be the wrong one altogether.
-        let is_mirror = mapping.is_filled_by(&columns);
-        let is_due = |name: &String| load.create && (is_mirror || added.contains(name) || name == DELETED_AT);
+        // A table that mostly has other columns wasn't made from this source, and may be the wrong one altogether.
+        let is_mirror = mapping.is_mostly_filled_by(&columns);
+        let is_due = |name: &String| load.create && (is_mirror || name == DELETED_AT);
         columns.retain(|column| !mapping.accepts(&column.name) && is_due(&column.name));
 
         let table = session.quote_table(&load.table);

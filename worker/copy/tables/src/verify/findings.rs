@@ -21,6 +21,8 @@ pub struct Verification {
     pub repaired: u64,
     /// In the destination, but no longer in the source.
     pub deleted: u64,
+    /// The deleted rows that this run has removed or marked.
+    pub removed: u64,
     /// Missing, and older than anything in the destination.
     pub pruned: u64,
     /// Newer in the destination than anything in the source.
@@ -37,6 +39,8 @@ pub(super) struct Limits {
     pub(super) mark: Option<i128>,
     /// The user wants no rows up to this.
     pub(super) floor: Option<i128>,
+    /// No row below this was in the source when the tables were last compared.
+    pub(super) lowest_loaded: Option<i128>,
     /// The source's highest version, up to the mark.
     pub(super) newest: i128,
     /// The destination's lowest version.
@@ -48,7 +52,11 @@ pub(super) struct Limits {
 impl Limits {
     fn is_pruned(&self, version: i128) -> bool {
         let is_too_old = self.oldest.is_some_and(|oldest| version.saturating_add_unsigned(self.tolerance) <= oldest);
-        if version == NO_VERSION { self.floor.is_some() } else { is_too_old || Some(version) <= self.floor }
+        self.is_unwanted(version) || (version != NO_VERSION && is_too_old)
+    }
+
+    fn is_unwanted(&self, version: i128) -> bool {
+        Some(version) <= self.floor
     }
 
     /// The cursor has seen this version, but the source hasn't reached it: it is a replica that lags.
@@ -69,6 +77,12 @@ pub(super) struct Judge {
     gone: HashSet<u128>,
     /// The newest rows of the destination that the source lacks. They were deleted, or a replica has yet to receive them.
     gone_or_pending: Vec<u128>,
+    /// The rows that look pruned, but are older than anything that was loaded.
+    backdated: Vec<u128>,
+    backdated_rows: u64,
+    /// The rows that were loaded once, and are now older than anything in the destination.
+    pruned_rows: u64,
+    has_common_row: bool,
     report: Verification,
     repairs: Repairs,
     attempts: Vec<u32>,
@@ -91,6 +105,8 @@ pub(crate) struct Findings {
     late_rows: AtomicU64,
     /// The size of the larger table.
     pub(crate) rows: u64,
+    /// The source's lowest `since` value.
+    pub(crate) lowest: Option<String>,
     pub(crate) removal: Option<Removal>,
     /// Hashes the versions that this run writes, and those that earlier runs put aside.
     pub(crate) attempts: Vec<u32>,
@@ -110,6 +126,10 @@ impl Judge {
             collects_gone_keys,
             gone: HashSet::new(),
             gone_or_pending: Vec::new(),
+            backdated: Vec::new(),
+            backdated_rows: 0,
+            pruned_rows: 0,
+            has_common_row: false,
             report: Verification::default(),
             repairs: Repairs { is_everything: refills && limits.start.is_some(), ..Repairs::default() },
             attempts: Vec::new(),
@@ -119,6 +139,7 @@ impl Judge {
 
     pub(super) fn visit(&mut self, key: u128, version: Option<i128>, stored: Option<i128>) {
         self.report.compared += u64::from(version.is_some());
+        self.has_common_row |= version.is_some() && stored.is_some();
         if stored.is_some_and(|stored| self.limits.is_ahead_of_source(stored)) {
             self.report.newer += 1;
             match version {
@@ -136,16 +157,49 @@ impl Judge {
         let is_copied_anyway = self.limits.is_copied_anyway(version);
         let attempt = xxhash_rust::xxh3::xxh3_64_with_seed(&version.to_le_bytes(), key as u64) as u32;
         if !is_copied_anyway && stored.is_none() && self.limits.is_pruned(version) {
-            self.report.pruned += 1;
+            if self.limits.is_unwanted(version) {
+                self.report.pruned += 1;
+            } else if self.tried.contains(&attempt) {
+                self.note_set_aside(attempt);
+            } else if Some(version) < self.limits.lowest_loaded {
+                self.backdated_rows += 1;
+                self.backdated.extend((self.backdated.len() < KEYS_MAX).then_some(key));
+            } else {
+                self.pruned_rows += 1;
+            }
         } else if !is_copied_anyway && self.tried.contains(&attempt) {
-            self.report.set_aside += 1;
-            self.set_aside.push(attempt);
+            self.note_set_aside(attempt);
         } else {
             self.attempts.extend((self.attempts.len() < TRIED_MAX).then_some(attempt));
             if !is_copied_anyway {
                 self.repair(key, version);
             }
         }
+    }
+
+    fn note_set_aside(&mut self, attempt: u32) {
+        self.report.set_aside += 1;
+        self.set_aside.push(attempt);
+    }
+
+    /// A table that shares no row with its source was emptied, whatever has been inserted since.
+    pub(super) fn reload_if_emptied(&mut self) {
+        if !self.has_common_row && self.pruned_rows > 0 {
+            self.backdated_rows += std::mem::take(&mut self.pruned_rows);
+        }
+    }
+
+    /// Imported history belongs in the destination, unless that keeps only recent rows.
+    fn settle_old_rows(&mut self) {
+        if self.pruned_rows > 0 {
+            self.report.pruned += self.pruned_rows + self.backdated_rows;
+            return;
+        }
+
+        self.limits.oldest = None;
+        self.report.repaired += self.backdated_rows;
+        self.repairs.is_everything |= self.backdated_rows > self.backdated.len() as u64;
+        self.repairs.keys.extend(self.backdated.drain(..));
     }
 
     fn note_gone(&mut self, key: u128) {
@@ -170,6 +224,7 @@ impl Judge {
         normalizer: Normalizer,
         is_replica: bool,
     ) -> (Findings, HashSet<u128>) {
+        self.settle_old_rows();
         // An older version of a row shows that the source lags, even if it doesn't say so.
         if !is_replica && self.repairs.withheld.is_empty() {
             self.report.newer -= self.gone_or_pending.len() as u64;
@@ -183,6 +238,7 @@ impl Judge {
                 counts: report,
                 late_rows: AtomicU64::new(0),
                 rows: 0,
+                lowest: None,
                 removal: None,
                 attempts,
                 set_aside,

@@ -215,8 +215,30 @@ fn values_that_are_all_spelt_differently_are_not_taken_for_late_rows() {
     assert!(format!("{failed:?}").contains("relais cursors set orders '2020-01-01 12:00:00'"), "{failed:?}");
 
     load.node.run("cursors set orders 2020-01-01T12:00:00");
+    assert!(matches!(load.run(), (0, warning) if warning.contains("count as delivered")));
     load.assert_copies(0);
     assert_eq!(load.database.sql("SELECT count(*) FROM orders"), "3");
+}
+
+#[test]
+#[ignore = "needs sqlite3"]
+fn continuing_after_a_dropped_column_neither_loses_nor_repeats_a_row() {
+    for route in [Route::Append, Route::Staged, Route::Lake] {
+        let load = Load::new(sqlite(), route);
+        load.insert(1, NOON);
+        load.insert(2, "'2962-01-01 12:00:00'");
+        load.assert_copies(2);
+
+        load.insert(3, NOON);
+        load.database.sql("ALTER TABLE source DROP COLUMN version");
+        let failed = load.node.command("run orders --follow").output().unwrap();
+        assert!(format!("{failed:?}").contains("was dropped"), "{failed:?}");
+
+        load.node.run("cursors set orders 2020-01-01T12:00:00");
+        load.assert_copies(1);
+        load.assert_copies(0);
+        assert_eq!(load.database.sql("SELECT id FROM orders ORDER BY id"), "1\n2\n3", "{route:?}");
+    }
 }
 
 /// Writes in transactions of up to two seconds. Each row gets the second in which it is written, long before it commits.

@@ -21,7 +21,10 @@ fn ids(database: &Database, rest: &str) -> String {
 #[track_caller]
 fn findings(mut copy: Copy) -> Value {
     let mut found = copy.run().ok().result["verification"].clone();
-    found.as_object_mut().expect("a comparison").retain(|name, count| name != "compared" && *count != 0);
+    found
+        .as_object_mut()
+        .expect("a comparison")
+        .retain(|name, count| name != "compared" && name != "removed" && *count != 0);
     found
 }
 
@@ -67,6 +70,28 @@ fn deleted_rows_are_removed_or_marked_unless_the_source_looks_broken() {
             assert_eq!(ids(&database, remaining), "");
         }
     }
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn old_rows_stay_away_only_if_the_table_was_pruned() {
+    let database = postgres();
+    let add_hours = |range: &str| {
+        database.sql(&format!("INSERT INTO source SELECT id, timestamptz '2020-01-01' - id * interval '1 hour' FROM generate_series({range}) AS id"))
+    };
+    database.sql("CREATE TABLE source (id int PRIMARY KEY, changed timestamptz)");
+    add_hours("1, 1500");
+    let copy = || upsert(&database, &database);
+    copy().run().ok();
+
+    add_hours("1501, 1510");
+    assert_eq!(findings(copy()), json!({"repaired": 10}));
+    database.sql("TRUNCATE orders; INSERT INTO orders VALUES (0, now())");
+    assert_eq!(findings(copy()), json!({"repaired": 1510, "deleted": 1}));
+
+    database.sql("DELETE FROM orders WHERE id = 0 OR id > 1200");
+    add_hours("1511, 1520");
+    assert_eq!(findings(copy()), json!({"pruned": 320}));
 }
 
 #[test]

@@ -102,3 +102,21 @@ fn a_cursor_on_ids_ignores_updates_and_notices_a_restart() {
     database.sql("DELETE FROM source; INSERT INTO source VALUES (1, 'again')");
     incremental(&database, &database).run().fails(2, "started over");
 }
+
+#[test]
+#[ignore = "needs sqlite3"]
+fn editing_the_query_keeps_the_window() {
+    let database = sqlite();
+    database.sql("CREATE TABLE source (id int PRIMARY KEY, changed text); INSERT INTO source VALUES (0, '2020-01-01')");
+    assert_copies(&database, 1);
+
+    let queries =
+        ["SELECT * FROM source", "SELECT id, changed FROM source WHERE id >= 0", "SELECT *, 7 AS shop FROM source"];
+    for (id, query) in (1..).zip(queries) {
+        database.sql(&format!("INSERT INTO source VALUES ({id}, '2020-01-01')"));
+        let mut copy = incremental(&database, &database).set("from.query", query);
+        copy.task.payload["from"].as_object_mut().unwrap().remove("table");
+        copy.run().ok();
+        assert_eq!(database.sql("SELECT count(*), max(id) FROM orders"), format!("{}\t{id}", id + 1), "{query}");
+    }
+}
