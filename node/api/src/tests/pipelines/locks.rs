@@ -333,7 +333,7 @@ async fn an_upsert_takes_no_lock() {
 #[actix_web::test]
 async fn a_lock_ends_with_the_named_merge_unless_a_later_step_could_empty_the_table() {
     for (replaces, runs_at_once) in [(true, 2), (false, 1)] {
-        let mut copy = copy_into("stage", json!({"replace": replaces}));
+        let mut copy = copy_into("stage", if replaces { json!({"replace": true}) } else { json!({"upsert": "id"}) });
         copy["from"]["since"] = json!({"column": "id"});
         copy["cursor"] = json!({"commit": {"after": "merge"}});
         let steps = json!({"pull": {"copy": copy}, "merge": {"needs": "pull", "run": ":"}, "report": {"needs": "merge", "run": ":"}});

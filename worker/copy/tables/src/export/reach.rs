@@ -10,6 +10,8 @@ const WINDOW_SECONDS: i64 = 3 * 3_600;
 const DATE_WINDOW_SECONDS: i64 = 2 * DAY;
 /// The window of a column with ids.
 const WINDOW_VALUES: i128 = 100_000;
+/// If the window grows for open transactions, it only has to cover the ids that sessions have cached.
+const CACHED_VALUES: i128 = 10_000;
 /// The clocks of the westernmost zone are this far behind UTC.
 pub(super) const BEHIND_MAX: i64 = 12 * 3_600;
 /// A number this close to the current Unix time is taken for a time.
@@ -22,6 +24,8 @@ pub(super) struct Reach {
     pub(super) now: i64,
     /// Whether a comparison with the destination finds the late rows. The window is then only for changes that keep their time.
     pub(super) is_verified: bool,
+    /// Whether the database tells which transactions are open.
+    pub(super) sees_transactions: bool,
 }
 
 impl Reach {
@@ -40,6 +44,7 @@ impl Reach {
             let values = match self.ticks_per_second(mark) {
                 Some(ticks) => ticks * i128::from(WINDOW_SECONDS),
                 None if self.is_verified => 0,
+                None if self.sees_transactions => CACHED_VALUES,
                 None => WINDOW_VALUES,
             };
             return Some(whole_part(mark)?.saturating_sub(values).to_string());
@@ -69,7 +74,10 @@ impl Reach {
         let before_it = horizons.iter().rposition(|(horizon, _)| *horizon <= oldest);
         let held = match before_it {
             Some(at) => self.below(&horizons[at].1),
-            None => last_edge.map(str::to_owned).or_else(|| earlier(mark, DAY)),
+            // A first run can't know when the transaction began, and must not make the next one read the whole table.
+            None => last_edge.map(str::to_owned).or_else(|| {
+                earlier(mark, DAY).or_else(|| Some(whole_part(mark)?.saturating_sub(WINDOW_VALUES).to_string()))
+            }),
         };
 
         horizons.drain(..before_it.unwrap_or(0));
@@ -122,7 +130,7 @@ mod tests {
     use super::*;
 
     /// Noon on 1 March 2026.
-    const REACH: Reach = Reach { now: 1_772_366_400, is_verified: false };
+    const REACH: Reach = Reach { now: 1_772_366_400, is_verified: false, sees_transactions: false };
 
     #[test]
     fn a_lookback_keeps_the_spelling_of_its_mark() {

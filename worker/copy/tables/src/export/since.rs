@@ -153,6 +153,10 @@ impl Since<'_> {
         Ok(Increment { range, ..Increment::default() })
     }
 
+    pub(super) fn reach(&self) -> Reach {
+        Reach { now: self.now, is_verified: self.is_verified, sees_transactions: self.open.is_some() }
+    }
+
     /// Returns whether a value is a time that no clock has reached.
     fn is_future(&self, value: &str) -> bool {
         Moment::parse(value).is_some_and(|moment| moment.seconds >= self.now + AHEAD_MAX)
@@ -186,7 +190,7 @@ impl Since<'_> {
         }
 
         let Some(mark) = self.higher(newest.first().cloned(), &kind) else { return Ok(None) };
-        let is_id = !Reach { now: self.now, is_verified: false }.is_time(&mark);
+        let is_id = !self.reach().is_time(&mark);
         if is_id
             && !self.accepts_changes
             && newest.is_empty()

@@ -91,7 +91,7 @@ impl Window {
         let column = (positions_of(&|name| *name == cursor_column.name)[0], cursor_column.kind.clone());
         let identity = positions_of(&|name| *name == cursor_column.name || since.key.contains(name));
 
-        let reach = Reach { now: since.now, is_verified: since.is_verified };
+        let reach = since.reach();
         let is_time = reach.is_time(&marks.mark);
         let follows_updates = since.upserts || (is_time && !since.key.contains(&cursor_column.name));
         let source = Source { columns: &selection.columns, identity: &identity, follows_updates, since };

@@ -117,6 +117,10 @@ fn editing_the_query_keeps_the_window() {
         let mut copy = incremental(&database, &database).set("from.query", query);
         copy.task.payload["from"].as_object_mut().unwrap().remove("table");
         copy.run().ok();
-        assert_eq!(database.sql("SELECT count(*), max(id) FROM orders"), format!("{}\t{id}", id + 1), "{query}");
+        assert_eq!(
+            database.sql("SELECT count(*) || ' ' || max(id) FROM orders"),
+            format!("{} {id}", id + 1),
+            "{query}"
+        );
     }
 }
