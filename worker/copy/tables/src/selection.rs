@@ -88,6 +88,20 @@ impl Selection {
         )))
     }
 
+    /// Returns a query for the highest values of a quoted column, highest first.
+    pub(crate) fn highest(&self, dialect: Dialect, column: &str, condition: &str, count: usize) -> String {
+        if dialect != Dialect::Mssql {
+            return format!("{} ORDER BY {column} DESC LIMIT {count}", self.select(column, Some(condition)));
+        }
+
+        let numbered = self
+            .select(&format!("{column}, row_number() OVER (ORDER BY {column} DESC) AS relais_place"), Some(condition));
+        let (with_clause, numbered) = numbered.split_at(self.with_clause.len());
+        format!(
+            "{with_clause}SELECT {column} FROM ({numbered}) AS newest WHERE relais_place <= {count} ORDER BY {column} DESC"
+        )
+    }
+
     pub(crate) fn lowest(&self, session: &mut dyn Session, name: &str) -> Result<Option<String>> {
         let (column, mut lowest) = (row::find(&self.columns, name)?, None);
         let query = self.select(&format!("min({})", session.quote(&column.name)), None);

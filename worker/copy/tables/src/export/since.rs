@@ -12,7 +12,6 @@ use crate::row::{self, Column, Type};
 use crate::selection::{Selection, Spelling};
 use crate::time::{Moment, in_utc};
 use relais_formats::Lookback;
-use relais_formats::statement::Dialect;
 
 /// The clocks of the easternmost zone are this many seconds ahead of UTC.
 const AHEAD_MAX: i64 = 14 * 3_600;
@@ -236,11 +235,7 @@ impl Since<'_> {
             conditions.extend(self.literal(session, value, &kind)?.map(|value| format!("{column} {sign} {value}")));
         }
 
-        let sorted = format!("{} ORDER BY {column} DESC", selection.select(&column, Some(&conditions.join(" AND "))));
-        let query = match session.dialect() {
-            Dialect::Mssql => format!("{sorted} OFFSET 0 ROWS FETCH NEXT {count} ROWS ONLY"),
-            _ => format!("{sorted} LIMIT {count}"),
-        };
+        let query = selection.highest(session.dialect(), &column, &conditions.join(" AND "), count);
         let values = session.values(&query)?.into_iter().flatten();
         let marks = values.map(|text| if kind.is_instant() { in_utc(&text).unwrap_or(text) } else { text });
         Ok(marks.filter(|mark| Position::of(Some(mark), &kind) != Position::Missing).collect())

@@ -144,7 +144,9 @@ fn an_export_rejects_a_date_literal_that_the_language_would_swap() {
 #[ignore = "needs sqlite3"]
 fn parquet_gets_microseconds_in_any_year() {
     const LAST_DAY: u32 = 3_652_058;
-    for (ticks, stored, is_inexact) in [(10, "00:00:00.000001", false), (863_999_999_999, "23:59:59.999999", true)] {
+    for (ticks, stored, is_inexact) in
+        [(10, "00:00:00.000001", false), (11, "00:00:00.000001", true), (863_999_999_999, "23:59:59.999999", false)]
+    {
         let serve = move |request: &Request| {
             if request.contains(QUERY) { timestamp_result(LAST_DAY, ticks) } else { Vec::new() }
         };

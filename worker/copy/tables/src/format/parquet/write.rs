@@ -24,6 +24,8 @@ const LONG_DIGITS: i32 = 38;
 const DICTIONARY_BYTES: usize = 64 << 10;
 /// About the memory that the footer needs for a column of a row group.
 const FOOTER_BYTES: usize = 1 << 10;
+/// The last second of the year 9999 stands for "never", as in every system-versioned table, so its digits mean nothing.
+const END_OF_TIME: i64 = 253_402_300_799;
 const DIGIT_DROPPED: &str = "times would be truncated to microseconds, because Spark can't read nanoseconds in Parquet; cast the \
     column to text to keep the seventh decimal place, or set `allow_inexact` to accept the loss";
 
@@ -174,7 +176,7 @@ impl Buffer {
     }
 
     fn micros(&mut self, time: Moment) -> i64 {
-        self.has_dropped_digit |= !time.nanos.is_multiple_of(1_000);
+        self.has_dropped_digit |= !time.nanos.is_multiple_of(1_000) && time.seconds != END_OF_TIME;
         time.micros()
     }
 
