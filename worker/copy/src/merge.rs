@@ -69,6 +69,7 @@ impl Merged {
         found.files.dedup_by(|one, other| one.name == other.name);
         let (mut whole, mut files) = (Entry::default(), Vec::new());
         for file in found.files {
+            let file = source.measured(&file).await?;
             whole.tag = short_hash(&(file.stamp() + &whole.tag));
             whole.modified = whole.modified.max(file.modified);
             whole.size += file.size;

@@ -132,6 +132,10 @@ pub(crate) trait Source: Send + Sync {
     }
     /// Reads a range of exactly this version of a file.
     async fn read(&self, file: &Entry, range: Range<u64>, throttle: &Arc<Throttle>) -> Result<Bytes>;
+    /// Returns a file with its real size, for a read. Some servers list every file as empty.
+    async fn measured(&self, file: &Entry) -> Result<Entry> {
+        Ok(file.clone())
+    }
     /// Closes the files that were read to their end. A mailbox counts a file as fetched only then.
     async fn close_files(&self) {}
 }

@@ -71,6 +71,7 @@ impl Transfer<'_> {
     }
 
     async fn copy_once(&self, file: &Entry, name: &str) -> Result<Proof> {
+        let file = &self.source.measured(file).await.map_err(Error::of_source)?;
         let proof = if file.size <= PART {
             let _buffer = self.buffers.reserve(file.size).await;
             let data = self.read(file, 0..file.size).await?;
@@ -152,6 +153,7 @@ impl Transfer<'_> {
 
     /// Compares a file of the source with one of the target, byte by byte.
     pub(crate) async fn is_equal(&self, file: &Entry, stored: &Entry) -> Result<bool> {
+        let file = &self.source.measured(file).await.map_err(Error::of_source)?;
         if (file.kind, file.size) != (stored.kind, stored.size) {
             return Ok(false);
         }

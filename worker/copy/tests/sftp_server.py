@@ -1,10 +1,18 @@
 """An SFTP subsystem with the habits of servers that are not OpenSSH.
 
 Its handles are not UTF-8, it has no extensions, and its rename replaces no file. A file can be written only through the
-handle that has created it. With the argument `mailbox`, a file is gone when a handle that has read it is closed.
+handle that has created it. Its arguments add more habits:
+
+mailbox     A file is gone when a handle that has read it is closed.
+no-fstat    FSTAT is refused.
+fstat-zero  FSTAT reports a size of zero.
+no-size     Attributes have no size.
+half-size   Attributes understate the size.
+no-type     The permissions have no bits for the file's type.
 """
 
 import os
+import stat
 import struct
 import sys
 
@@ -21,8 +29,11 @@ def status(code):
     return 101, struct.pack(">I", code) + string(b"status %d" % code) + string(b"")
 
 
-def attributes(found):
-    return struct.pack(">IQIII", 13, found.st_size, found.st_mode, 0, int(found.st_mtime))
+def attributes(found, hides_size=False):
+    size = 0 if hides_size else found.st_size // (2 if "half-size" in sys.argv else 1)
+    head = struct.pack(">I", 12) if "no-size" in sys.argv else struct.pack(">IQ", 13, size)
+    mode = stat.S_IMODE(found.st_mode) if "no-type" in sys.argv else found.st_mode
+    return head + struct.pack(">III", mode, 0, int(found.st_mtime))
 
 
 class Request:
@@ -78,12 +89,15 @@ class Server:
             data = os.pread(thing.fileno(), request.number(), offset)
             return (103, string(data)) if data else status(END)
         if kind == FSTAT:
-            return 105, attributes(os.fstat(thing.fileno()))
+            if "no-fstat" in sys.argv:
+                return status(FAILURE)
+            return 105, attributes(os.fstat(thing.fileno()), "fstat-zero" in sys.argv)
         if kind == READDIR:
             if not thing:
                 return status(END)
             entry = thing.pop()
-            return 104, struct.pack(">I", 1) + string(entry.name) * 2 + attributes(entry.stat())
+            line = stat.filemode(entry.stat().st_mode).encode() + b" 1 bank bank " + entry.name
+            return 104, struct.pack(">I", 1) + string(entry.name) + string(line) + attributes(entry.stat())
         if kind == WRITE:
             offset = request.number(8)
             os.pwrite(thing.fileno(), request.string(), offset)

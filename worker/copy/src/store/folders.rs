@@ -42,6 +42,10 @@ pub(crate) trait FileSystem: Send + Sync {
     /// Hands each entry of one folder to `each`.
     async fn read_folder(&self, folder: &str, each: &mut (dyn FnMut(Entry) -> Result<()> + Send)) -> Result<()>;
     async fn read(&self, file: &Entry, range: Range<u64>, throttle: &Throttle) -> Result<Bytes>;
+    /// See [`Source::measured`].
+    async fn measured(&self, file: &Entry) -> Result<Entry> {
+        Ok(file.clone())
+    }
     /// Writes, syncs and verifies a piece.
     async fn write(&self, piece: Piece, throttle: &Throttle) -> Result<()>;
     /// Renames a file within its folder, and replaces what has the new name.
@@ -146,6 +150,10 @@ impl Source for Folders {
 
     async fn read(&self, file: &Entry, range: Range<u64>, throttle: &Arc<Throttle>) -> Result<Bytes> {
         self.retry.run(|| self.system.read(file, range.clone(), throttle)).await
+    }
+
+    async fn measured(&self, file: &Entry) -> Result<Entry> {
+        self.retry.run(|| self.system.measured(file)).await
     }
 
     async fn close_files(&self) {

@@ -1,5 +1,6 @@
 //! The file system of an SFTP server. All requests share one session, which is replaced when it breaks.
 
+mod download;
 mod open_files;
 mod upload;
 
@@ -29,6 +30,7 @@ const PACKETS_MAX: usize = 64;
 /// The operations that may run at a time.
 const OPERATIONS_MAX: usize = 32;
 const KNOWN_FOLDERS_MAX: usize = 1_000;
+const FILE_TYPE_BITS: u32 = 0o170_000;
 const ATOMIC_RENAME: &str = "posix-rename@openssh.com";
 
 pub(crate) struct Remote {
@@ -85,12 +87,23 @@ impl Drop for Handle {
     }
 }
 
-fn describe(name: String, attributes: &FileAttributes) -> Entry {
-    let kind = match attributes.file_type() {
+/// Returns `None` if the server didn't send a type. The protocol makes every attribute optional.
+fn kind_of(attributes: &FileAttributes) -> Option<Type> {
+    attributes.permissions.filter(|mode| mode & FILE_TYPE_BITS != 0)?;
+    Some(match attributes.file_type() {
         FileType::File => Type::File,
         FileType::Dir => Type::Folder,
         _ => Type::Special,
-    };
+    })
+}
+
+/// `ls_line` is the line that a listing has for the file, in the style of `ls -l`.
+fn describe(name: String, attributes: &FileAttributes, ls_line: &str) -> Entry {
+    let kind = kind_of(attributes).unwrap_or(match ls_line.split_once(' ') {
+        Some((mode, _)) if mode.len() == 10 && mode.starts_with("dr") => Type::Folder,
+        Some((mode, _)) if mode.len() == 10 && mode.starts_with("lr") => Type::Special,
+        _ => Type::File,
+    });
     Entry {
         name,
         kind,
@@ -173,7 +186,7 @@ impl Remote {
                 SftpError::Status(_) => refusal.unwrap_or(error),
                 error => error,
             })?;
-            if !found.attrs.file_type().is_dir() {
+            if kind_of(&found.attrs).is_some_and(|kind| kind != Type::Folder) {
                 return Err(Error::not_a_folder(&name[..slash]));
             }
             let mut folders = self.folders.lock();
@@ -290,7 +303,7 @@ impl FileSystem for Remote {
 
     async fn stat(&self, name: &str) -> Result<Entry> {
         self.at(name, false, |session| async move {
-            Ok(describe(name.to_owned(), &session.sftp.lstat(self.path(name)).await?.attrs))
+            Ok(describe(name.to_owned(), &session.sftp.lstat(self.path(name)).await?.attrs, ""))
         })
         .await
     }
@@ -304,7 +317,7 @@ impl FileSystem for Remote {
                     page => page?.files,
                 };
                 for file in files.iter().filter(|file| file.filename != "." && file.filename != "..") {
-                    each(describe(format!("{path}{}", file.filename), &file.attrs))?;
+                    each(describe(format!("{path}{}", file.filename), &file.attrs, &file.longname))?;
                 }
             }
         })
@@ -312,19 +325,15 @@ impl FileSystem for Remote {
     }
 
     async fn read(&self, entry: &Entry, range: Range<u64>, throttle: &Throttle) -> Result<Bytes> {
-        self.at(&entry.name, false, |session| async move {
-            let shared = self.reading.lock().get(entry, range.end - range.start);
-            let file = shared.get_or_try_init(|| self.open(&session, &entry.name, OpenFlags::READ)).await?;
-            if !Arc::ptr_eq(&file.session, &session) {
-                // The next try opens the file in the current session.
-                drop(self.reading.lock().take(Some(&entry.name)));
-                return Err(Kind::Unreachable.because("the SFTP session was interrupted; check the network"));
-            }
-            let data = self.fetch(file, range, throttle).await?;
-            let now = describe(String::new(), &session.sftp.fstat(&file.id).await?.attrs);
-            if now.is_version_of(entry) { Ok(data.into()) } else { Err(Error::changed()) }
-        })
-        .await
+        self.at(&entry.name, false, |session| async move { self.download(&session, entry, range, throttle).await })
+            .await
+    }
+
+    async fn measured(&self, entry: &Entry) -> Result<Entry> {
+        if entry.size > 0 || entry.kind != Type::File {
+            return Ok(entry.clone());
+        }
+        self.at(&entry.name, false, |session| async move { self.measure(&session, entry).await }).await
     }
 
     async fn write(&self, piece: Piece, throttle: &Throttle) -> Result<()> {

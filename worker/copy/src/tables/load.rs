@@ -148,6 +148,7 @@ async fn create(
 }
 
 async fn download(attempt: &Attempt<'_>, entry: &Entry) -> Result<File> {
+    let entry = &attempt.files.source.measured(entry).await?;
     let read = |part| attempt.files.source.read(entry, part_range(part, PART, entry.size), &attempt.files.throttle);
     let append = async |mut file: File, data: bytes::Bytes| {
         host::blocking(move || file.write_all(&data).map(|()| file)).await.map_err(Error::scratch)

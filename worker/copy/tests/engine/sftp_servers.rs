@@ -40,6 +40,35 @@ fn a_mailbox_that_allows_one_download_is_emptied() {
 
 #[test]
 #[ignore = "needs an SFTP server"]
+fn files_arrive_whole_from_a_server_that_leaves_out_attributes() {
+    let delivery = || {
+        let folder = files(20, 1);
+        folder.write("empty", "", THEN);
+        folder.write("below/a", "text", THEN);
+        folder
+    };
+    for habits in ["mailbox no-fstat", "fstat-zero", "no-size", "no-type", "mailbox no-fstat no-size"] {
+        let (root, target) = (delivery(), Folder::new());
+        let server = other_server(&root, habits);
+        Copy::new(&server.end, &target.end()).set("mode", "move").run().ok();
+        target.assert_equals(&delivery());
+        assert_eq!(root.names(), [""; 0], "{habits}");
+    }
+}
+
+#[test]
+#[ignore = "needs an SFTP server"]
+fn a_file_that_is_longer_than_the_server_says_is_not_cut_off() {
+    let (root, target) = (Folder::new(), Folder::new());
+    root.write("statement", "first half, second half", THEN);
+    let server = other_server(&root, "half-size");
+    let ended = Copy::new(&server.end, &target.end()).set("mode", "move").run();
+    assert_ne!(ended.code, Some(0));
+    assert!(root.names() == ["statement"] && target.names().is_empty());
+}
+
+#[test]
+#[ignore = "needs an SFTP server"]
 fn a_user_who_may_not_rename_keeps_the_old_file_or_writes_in_place() {
     let (root, source) = (Folder::of(&["a"]), files(0, 1));
     source.write("a", "today", THEN);

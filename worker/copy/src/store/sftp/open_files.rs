@@ -33,7 +33,9 @@ impl OpenFiles {
     /// Returns the handle of this version of a file, for a read of so many bytes.
     pub(super) fn get(&mut self, version: &Entry, bytes: u64) -> Shared {
         let known = self.0.iter().position(|file| file.version.name == version.name).and_then(|at| self.0.remove(at));
-        let mut file = known.filter(|file| file.version.is_version_of(version)).unwrap_or_else(|| OpenFile {
+        // A file that was listed as empty may have been measured since.
+        let is_same = |file: &OpenFile| file.version.tag == version.tag && [0, file.version.size].contains(&version.size);
+        let mut file = known.filter(is_same).unwrap_or_else(|| OpenFile {
             version: version.clone(),
             handle: Shared::default(),
             bytes_read: 0,
@@ -45,6 +47,13 @@ impl OpenFiles {
         let handle = file.handle.clone();
         self.0.push_back(file);
         handle
+    }
+
+    /// Corrects the size of an open file, so that it doesn't count as read to its end.
+    pub(super) fn set_size(&mut self, name: &str, size: u64) {
+        if let Some(file) = self.0.iter_mut().find(|file| file.version.name == name) {
+            file.version.size = size;
+        }
     }
 
     /// Takes the handles of one file, or of all that were read to their end.
