@@ -1,5 +1,6 @@
 //! Applies the mode and the policies of a copy to each file.
 
+use crate::complete::{COMPLETE_AGE_MS, time_to_watch};
 use crate::ends::Ends;
 use crate::error::{Error, Kind, Result, if_present};
 use crate::host;
@@ -14,14 +15,9 @@ use futures::{StreamExt, TryStreamExt, stream};
 use relais_formats::{CopySpec, CopyTask, Existing, Layout, Mode, Moment, OwnFiles, SEEN_VARIABLE, Verify, check_name};
 use relais_planted::is_planted;
 use std::cell::{Cell, RefCell};
-use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// A move watches a file whose time is this close to now. File times come from other clocks, so it is generous.
-const YOUNG_MS: u64 = 120_000;
-/// For how long such a file must stay as it was listed.
-const QUIET: Duration = Duration::from_secs(5);
 const CHANGING: &str = "changing";
 
 pub(crate) struct Job<'a> {
@@ -277,11 +273,12 @@ impl<'a> Job<'a> {
     /// A file that is deleted while a program has it open loses all that the program writes afterwards.
     async fn is_being_written(&self, file: &Entry) -> Result<bool> {
         let listed_at = self.listed_at.get();
-        let young_since = host::now().0.saturating_sub(YOUNG_MS + listed_at.elapsed().as_millis() as u64);
-        if file.appears_whole || file.modified.is_some_and(|time| time.0 < young_since) {
+        let young_since = host::now().0.saturating_sub(COMPLETE_AGE_MS + listed_at.elapsed().as_millis() as u64);
+        let was_complete = |time| self.task.own_files_with(&file.name).any(|own| time <= own.complete_at);
+        if file.appears_whole || file.modified.is_some_and(|time| time.0 < young_since || was_complete(time)) {
             return Ok(false);
         }
-        sleep_until(listed_at + QUIET).await;
+        sleep(time_to_watch(file.modified, listed_at.elapsed())).await;
         Ok(!self.ends.source.stat(&file.name).await.map_err(Error::of_source)?.is_version_of(file))
     }
 

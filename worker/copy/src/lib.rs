@@ -6,6 +6,7 @@
 mod artifacts;
 mod attempt;
 mod checkpoint;
+mod complete;
 mod ends;
 mod error;
 mod far;

@@ -1,18 +1,17 @@
 //! Tells which files are too old for a load, and which may still be written.
 
+use crate::complete::{COMPLETE_AGE_MS, time_to_watch};
 use super::Attempt;
 use crate::host;
 use crate::seen::{AHEAD_MS_MAX, hash};
 use crate::store::Entry;
-use relais_formats::{CopyTask, FILES_REMEMBERED, Filter, Moment, QUIET_MS};
+use relais_formats::{CopyTask, FILES_REMEMBERED, Filter, Moment};
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::ops::Range;
 use std::time::Duration;
 
-/// A file of this age need not be watched. It is twice the quiet time, because the time of a file comes from another clock.
-const COMPLETE_AGE_MS: u64 = 2 * QUIET_MS;
 const NEVER: UnixMs = UnixMs(u64::MAX);
 
 /// The times of the files that a run takes.
@@ -77,14 +76,14 @@ impl<'a> Window<'a> {
         let Some(newest) = files.iter().filter_map(|file| file.modified).max() else { return };
         self.watched.extend(files.iter().map(hash));
 
-        let ms = newest.plus(COMPLETE_AGE_MS).since(host::now()).min(QUIET_MS);
+        let wait = time_to_watch(Some(newest), Duration::ZERO);
         // The copy goes on if nobody reads its output.
         _ = writeln!(
             std::io::stderr(),
             "waiting {} s to make sure that recently modified files are complete",
-            ms.div_ceil(1_000)
+            wait.as_millis().div_ceil(1_000)
         );
-        tokio::time::sleep(Duration::from_millis(ms)).await;
+        tokio::time::sleep(wait).await;
     }
 
     /// Returns whether the payload names a fixed time before that of a file.

@@ -13,6 +13,8 @@ fn a_move_leaves_a_file_that_is_still_being_written() {
     std::fs::write(source.join("young"), "whole").unwrap();
     let mut copy = Copy::new(&source.end(), &target.end()).set("mode", "move");
     let mut running = copy.start();
+    // The upload stalls before it continues.
+    std::thread::sleep(std::time::Duration::from_secs(12));
     crate::run::wait_until("the move ends", || {
         open.write_all(b"row\n").unwrap();
         !running.process.runs()
