@@ -68,6 +68,10 @@ impl<'a> FileBatch<'a> {
         is_lost
     }
 
+    pub(super) fn has_lost_rows(&self) -> bool {
+        self.removed.is_some()
+    }
+
     /// Fails if the removed rows can't or mustn't be loaded again without asking.
     pub(super) fn finish(self) -> Result<()> {
         let Some((cursor, leftover)) = self.removed else { return Ok(()) };

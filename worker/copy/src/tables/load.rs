@@ -1,10 +1,10 @@
 //! Runs a load: downloads one file at a time for the database.
 
 use super::Attempt;
-use super::load_files;
 use super::load_window::Window;
 use super::new_files::NewFiles;
 use super::transaction::{ALREADY_LOADED, Transaction};
+use super::{export, load_files};
 use crate::error::{Error, Kind, Result, if_present};
 use crate::host;
 use crate::report::{Action, Stage};
@@ -93,11 +93,16 @@ pub(super) async fn run(attempt: &Attempt<'_>, login: Login, load: &Load) -> Res
             None => transaction.during(attempt.timed(Stage::Read, download(attempt, &entry))).await.map_err(about)?,
         };
         let partition = load_files::partition_of(&entry.name);
-        attempt
-            .timed(Stage::Write, transaction.step(move |loader| loader.load(Some(&name), &partition, file)))
-            .await
-            .map_err(about)?;
-        report.borrow_mut().record(&key.name, &Action::Copied.of(entry.size));
+        let delivery = new_files.delivery(&name, &entry, load);
+        let loaded = transaction.step(move |loader| match delivery {
+            Some(delivery) => loader.load_delivery(&delivery, file, export::scratch_file),
+            None => loader.load(Some(&name), &partition, file).map(|()| true),
+        });
+        let outcome = match attempt.timed(Stage::Write, loaded).await.map_err(about)? {
+            true => Action::Copied.of(entry.size),
+            false => Action::Skipped.because("already_loaded", entry.size),
+        };
+        report.borrow_mut().record(&key.name, &outcome);
     }
     transaction.commit(attempt).await?;
     attempt.note_stamp(&login);

@@ -1,7 +1,7 @@
 //! Tells which files are too old for a load, and which may still be written.
 
-use crate::complete::{COMPLETE_AGE_MS, time_to_watch};
 use super::Attempt;
+use crate::complete::{COMPLETE_AGE_MS, time_to_watch};
 use crate::host;
 use crate::seen::{AHEAD_MS_MAX, hash};
 use crate::store::Entry;

@@ -5,6 +5,7 @@
 
 use super::Attempt;
 use super::file_batch::{FileBatch, id_of};
+use super::load_files::partition_of;
 use super::load_window::Window;
 use super::transaction::Transaction;
 use crate::error::{Error, Kind, Result};
@@ -13,7 +14,7 @@ use crate::listing::{Key, Listing};
 use crate::report::Action;
 use crate::seen::{FULL, MovedFolder, Seen};
 use crate::store::Entry;
-use relais_copy_tables::{self as tables, Login};
+use relais_copy_tables::{self as tables, Delivery, Login};
 use relais_formats::{Commit, Load, SEEN_VARIABLE};
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
@@ -41,6 +42,8 @@ pub(super) struct NewFiles<'a> {
     key: &'a str,
     moved: Option<MovedFolder>,
     seen: Option<Seen>,
+    /// Whether the table was emptied before later steps had processed its rows.
+    reloads: bool,
 }
 
 impl<'a> NewFiles<'a> {
@@ -49,7 +52,7 @@ impl<'a> NewFiles<'a> {
         let moved = MovedFolder::of(task);
         let seen = task.seen.as_deref().map(|text| Seen::read(text, UnixMs(0), task.submitted_at)).transpose()?;
         let seen = seen.map(|seen| seen.with_moved(moved.clone()));
-        Ok(Self { attempt, window, key: attempt.key_of_files().unwrap_or_default(), moved, seen })
+        Ok(Self { attempt, window, key: attempt.key_of_files().unwrap_or_default(), moved, seen, reloads: false })
     }
 
     /// Returns the ids under which an earlier run may have stored a file.
@@ -128,6 +131,7 @@ impl<'a> NewFiles<'a> {
             transaction.step(move |loader| loader.add_files(noted)).await?;
         }
 
+        self.reloads = batch.has_lost_rows();
         batch.finish()?;
         match missed {
             Some(name) if !has_new => Err(Kind::Fatal.because(format!(
@@ -136,6 +140,21 @@ impl<'a> NewFiles<'a> {
             ))),
             _ => Ok(new),
         }
+    }
+
+    /// Returns `None` if a chosen file is loaded whatever it contains. That is so for a table that keeps no rows from
+    /// earlier runs, and for a cursor that waits for later steps: the database can't tell whether those have succeeded.
+    pub(super) fn delivery(&self, name: &str, file: &Entry, load: &Load) -> Option<Delivery> {
+        let key =
+            self.attempt.key_of_files().filter(|_| !load.replace && self.attempt.task.commit() == Commit::Step)?;
+        Some(Delivery {
+            key: key.to_owned(),
+            path: file.name.clone(),
+            shown_name: name.to_owned(),
+            partition: partition_of(&file.name),
+            modified: file.modified.map(|time| time.0),
+            is_needed_again: self.reloads,
+        })
     }
 
     /// Names a file that is not loaded, if somebody could expect it. Returns whether the run is about that file.

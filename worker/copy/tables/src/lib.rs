@@ -39,7 +39,7 @@ pub use check::check;
 pub use database::Login;
 pub use error::{Error, Result};
 pub use export::{Exporter, PartFile, RowRange, position_name};
-pub use load::{LoadJob, Loader, NewTable, StampCheck, known_files};
+pub use load::{Delivery, LoadJob, Loader, NewTable, StampCheck, known_files};
 pub use script::{Script, Stopper};
 pub use tally::Tally;
 pub use verify::Verification;

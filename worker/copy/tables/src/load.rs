@@ -1,5 +1,6 @@
 //! Loads local files into a table, in one transaction.
 
+mod delivery;
 pub(crate) mod fit;
 mod guessed_keys;
 mod loaded_files;
@@ -13,9 +14,10 @@ mod stamp;
 
 use crate::database::{Login, Savepoint, Session, Target};
 use crate::error::{Error, Result};
-use crate::format;
+use crate::format::{self, Reader};
 use crate::row::{Column, Row};
 use crate::tally::Tally;
+pub use delivery::Delivery;
 use jiff::tz::TimeZone;
 use loaded_files::LoadedFiles;
 pub use loaded_files::known_files;
@@ -208,8 +210,27 @@ impl Loader {
     /// # Errors
     /// If the file does not fit its format or the table, the database fails, or a bad row may not be put aside.
     pub fn load(&mut self, name: Option<&str>, partition: &[(String, Option<String>)], file: File) -> Result<()> {
+        self.load_after(name, partition, file, None)
+    }
+
+    fn open(&mut self, file: File) -> Result<Box<dyn Reader>> {
         let keep_alive = &mut || self.session.execute("SELECT 1");
-        let mut reader = format::reader(&self.spec.format, &self.mapping.accepted, file, keep_alive)?;
+        format::reader(&self.spec.format, &self.mapping.accepted, file, keep_alive)
+    }
+
+    /// `loaded_part` is the beginning of the file, if an earlier run has inserted its rows.
+    fn load_after(
+        &mut self,
+        name: Option<&str>,
+        partition: &[(String, Option<String>)],
+        file: File,
+        loaded_part: Option<File>,
+    ) -> Result<()> {
+        let mut reader = self.open(file)?;
+        if let Some(part) = loaded_part {
+            let mut earlier = self.open(part)?;
+            self.skip_loaded_rows(&mut *reader, &mut *earlier)?;
+        }
         let mut columns: Vec<Column> = reader.columns().to_vec();
         let of_folders =
             if columns.is_empty() { Vec::new() } else { self.mapping.add_partition(&mut columns, partition) };

@@ -3,6 +3,7 @@
 mod between;
 mod changed_columns;
 mod connections;
+mod deliveries;
 mod exports;
 mod increments;
 mod loads;

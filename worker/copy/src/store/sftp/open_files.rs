@@ -34,7 +34,8 @@ impl OpenFiles {
     pub(super) fn get(&mut self, version: &Entry, bytes: u64) -> Shared {
         let known = self.0.iter().position(|file| file.version.name == version.name).and_then(|at| self.0.remove(at));
         // A file that was listed as empty may have been measured since.
-        let is_same = |file: &OpenFile| file.version.tag == version.tag && [0, file.version.size].contains(&version.size);
+        let is_same =
+            |file: &OpenFile| file.version.tag == version.tag && [0, file.version.size].contains(&version.size);
         let mut file = known.filter(is_same).unwrap_or_else(|| OpenFile {
             version: version.clone(),
             handle: Shared::default(),

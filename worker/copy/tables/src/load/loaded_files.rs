@@ -5,6 +5,7 @@ use crate::database::{Login, Session};
 use crate::error::Result;
 use relais_formats::Load;
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 
 const NAME: &str = "relais_loaded_files";
 const COLUMNS: &str = "file char(32) PRIMARY KEY, loaded_at timestamp DEFAULT CURRENT_TIMESTAMP";
@@ -38,6 +39,22 @@ impl LoadedFiles {
     pub(super) fn add(&self, session: &mut dyn Session, mut ids: BTreeSet<String>) -> Result<()> {
         let known = self.known(session, &ids)?;
         ids.retain(|id| !known.contains(id));
+        self.insert(session, ids)
+    }
+
+    /// Returns the highest id of each range that has any.
+    pub(super) fn highest(&self, session: &mut dyn Session, ranges: &[RangeInclusive<String>]) -> Result<Vec<String>> {
+        let file = session.quote("file");
+        let query = |range: &RangeInclusive<String>| {
+            let (start, end) = (literal(range.start()), literal(range.end()));
+            format!("SELECT MAX({file}) AS highest FROM {} WHERE {file} BETWEEN {start} AND {end}", self.table)
+        };
+        let queries: Vec<String> = ranges.iter().map(query).collect();
+        Ok(session.values(&queries.join(" UNION ALL "))?.into_iter().flatten().collect())
+    }
+
+    /// Stores ids that are known to be new.
+    pub(super) fn insert(&self, session: &mut dyn Session, ids: BTreeSet<String>) -> Result<()> {
         if !self.writes || ids.is_empty() {
             return Ok(());
         }

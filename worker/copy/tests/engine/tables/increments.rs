@@ -10,12 +10,12 @@ use serde_json::{Value, json};
 
 /// Keeps the state between runs, as the node does.
 #[derive(Default)]
-struct Schedule {
-    last_success: Option<(UnixMs, Value)>,
+pub(super) struct Schedule {
+    pub(super) last_success: Option<(UnixMs, Value)>,
 }
 
 impl Schedule {
-    fn run(&mut self, mut copy: Copy, now: u64) -> Ended {
+    pub(super) fn run(&mut self, mut copy: Copy, now: u64) -> Ended {
         (copy.task.submitted_at, copy.task.increments_key) = (UnixMs(now * 1_000), Some("schedule".to_owned()));
         (copy.task.last_success, copy.task.last_result) = self.last_success.clone().unzip();
         let exports_to_files =
@@ -34,7 +34,7 @@ impl Schedule {
     }
 }
 
-fn load(database: &Database, folder: &Folder) -> Copy {
+pub(super) fn load(database: &Database, folder: &Folder) -> Copy {
     database.load(&folder.end(), "t").set("from.format", "csv").set("from.modified.since", "last_success")
 }
 
