@@ -50,6 +50,7 @@ fn spec_fields() -> Vec<(&'static str, Vec<Value>)> {
         "delay": [-5, "", [], "-5s", "200000d", "1:30"],
         "expires_at": [true, "never", "", 1_795_000_000],
         "timeout": [0, "0s", "an hour", "", []],
+        "secrets": [5, ["key"], {"key": 5}, {"key": "only-for-external-jobs"}],
         "grace": ["2h", "-1s", "soon", "", []],
         "retry": [5, [], "twice", [1, "1s"]],
         "on_disconnect": ["pause", false, ""],

@@ -17,6 +17,10 @@ fn no_command_prints_the_control_characters_of_a_response() {
         for list in ["events", "jobs", "schedules", "secrets", "tokens"] {
             row[list] = rows.clone();
         }
+        // In a job, this field is a map.
+        if !request.path.starts_with("/v1/secrets") {
+            row["secrets"] = json!({TEXT: TEXT});
+        }
         Reply::json(200, row)
     });
     let commands: [&[&str]; 9] = [

@@ -123,6 +123,7 @@ pages! {
     reference_copies: "docs/reference/copies.md",
     reference_tables: "docs/reference/tables.md",
     reference_cursors: "docs/reference/cursors.md",
+    reference_staging: "docs/reference/staging.md",
     reference_sql: "docs/reference/sql.md",
     reference_sql_server: "docs/reference/sql-server.md",
     reference_python: "docs/reference/python.md",

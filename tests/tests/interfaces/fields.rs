@@ -86,6 +86,7 @@ impl Node {
             Self { cluster: Cluster::start(1, Options { slots: 0, ..Options::default() }), seen: BTreeSet::new() };
         let folder = node.cluster.folder();
 
+        send(&node.cluster, "PUT", &format!("secrets/{NAME}"), &json!({"value": "hush"}));
         for document in [
             json!({"connection": NAME, "type": "file", "path": folder.join("files")}),
             json!({"connection": DATABASE, "type": "sqlite", "path": folder.join("rows.db")}),

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-/// The name of each job, and of its queue, its connection to files and its channel.
+/// The name of each job, and of its queue, its connection to files, its channel and its secret.
 pub(super) const NAME: &str = "3.10";
 /// The name of the connection to a database.
 pub(super) const DATABASE: &str = "4.10";
@@ -66,7 +66,8 @@ fn with_payloads() -> Vec<Value> {
             "expect": "empty", "max_rows": 5, "transaction": false, "time_zone": "UTC"}}),
         json!({"kind": "relais.message", "payload": {"to": [NAME], "text": "1.10", "subject": "2.50"},
             "retry": {"max_attempts": 2, "jitter": "none"}}),
-        json!({"kind": "external", "payload": {"args": [1, null]}, "requires": {"task": "1.10"}}),
+        json!({"kind": "external", "payload": {"args": [1, null]}, "requires": {"task": "1.10"},
+            "secrets": {"key": NAME}}),
     ]
 }
 
@@ -90,11 +91,12 @@ fn payloads_of_copies() -> Vec<Value> {
             "to": {"connection": NAME, "path": "out/", "format": written}}),
         json!({"from": {"connection": NAME, "path": "3.10", "format": read},
             "to": {"connection": DATABASE, "table": "1.10", "create": true, "upsert": ["01"],
-                "deleted": "mark", "allow_empty": true,
                 "columns": {"a": "02", "b": null}, "bad_rows": "0.10", "max_bad_rows": 3, "allow_inexact": true}}),
         json!({"from": {"connection": NAME, "path": "3.10", "format": {"type": "xlsx", "sheet": "1.10"}},
             "to": {"connection": DATABASE, "table": "1.10"}}),
         json!({"from": {"connection": DATABASE, "table": "2024"},
             "to": {"connection": DATABASE, "table": "2025", "replace": true}}),
+        json!({"from": {"connection": DATABASE, "table": "2024"},
+            "to": {"connection": DATABASE, "table": "2025", "upsert": ["01"], "deleted": "mark", "allow_empty": true}}),
     ]
 }

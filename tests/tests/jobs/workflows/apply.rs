@@ -99,7 +99,7 @@ fn sending_a_folder_loses_no_document() {
 #[test]
 fn strict_changes_nothing_after_a_warning_of_either_side() {
     let cluster = one_node();
-    for step in ["{run: ls, timeout: 5ms}", "{run: ls, metadata: {version: 1.20}}"] {
+    for step in ["{run: ls, timeout: 5ms}", "{run: ./report.sh}"] {
         let file = write(&cluster, "w.yaml", format!("workflow: w\nsteps: {{a: {step}}}"));
         let said = relais(&cluster, 2, &["apply", &file, "--strict"]);
         assert!(said.contains("w.yaml:2:") && said.contains("1 warning"), "{said}");
