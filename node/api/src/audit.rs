@@ -24,7 +24,7 @@ use relais_protocol::access::document::DocumentKind;
 use relais_protocol::access::guard::Guard;
 use relais_protocol::codec;
 use relais_protocol::ids::{AuditId, Index};
-use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Committed, Outcomes, Record};
+use relais_protocol::record::{BATCH_BYTES_MAX, BATCH_RECORDS_MAX, Committed, Outcome, Outcomes, Record};
 use relais_protocol::workflows::workflow::{RunChange, RunRecord};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -210,6 +210,21 @@ async fn add(api: &Api, entry: AuditEntry, count: u64) {
     if let Err(error) = api.backend.propose(Guard::default(), vec![new_record(api, entry, 0, count)]).await {
         tracing::error!(%error, action, token, "failed to record a request in the audit trail");
     }
+}
+
+/// Commits a change that nobody has asked for by name, and adds it to the trail if it takes effect.
+pub(crate) async fn propose_own(
+    api: &Api,
+    action: &str,
+    target: String,
+    guard: Guard,
+    record: Record,
+) -> Result<Committed, ProposeFailed> {
+    let committed = api.backend.propose(guard, vec![record]).await?;
+    if committed.outcomes.each == [Outcome::Done] {
+        own_change(api, action, target).await;
+    }
+    Ok(committed)
 }
 
 /// Records a change that the cluster has made by itself.

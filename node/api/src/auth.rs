@@ -24,6 +24,7 @@ pub(crate) use origin::{allowed_host, allowed_origin};
 pub(crate) use peer::Peer;
 pub(crate) use plain_http::{PlainClients, check_plain_http};
 
+use crate::backend::Backend;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, CallerDetails};
 use crate::http::route::{Permission, Route};
@@ -93,6 +94,15 @@ impl TokenCache {
         *cached = Some((now, tokens.clone()));
         tokens
     }
+}
+
+/// Returns a new secret of 256 random bits.
+pub(crate) fn new_secret(backend: &dyn Backend) -> String {
+    format!("rlt_{:032x}{:032x}", backend.random(), backend.random())
+}
+
+pub(crate) fn id_text(id: u64) -> String {
+    format!("{id:016x}")
 }
 
 /// The SHA-256 hash of a token. Tokens themselves are never stored.

@@ -165,7 +165,7 @@ impl Api {
     /// out. Give it only to the owner of the node's data directory.
     #[must_use]
     pub fn create_local_access(&self, data_dir: &Path) -> String {
-        let secret = resources::tokens::new_secret(&*self.backend);
+        let secret = auth::new_secret(&*self.backend);
         let data_dir = std::path::absolute(data_dir).as_deref().unwrap_or(data_dir).display().to_string();
         *self.local_access.lock() = Some(auth::LocalAccess { hash: auth::hash_of(&secret), data_dir });
         secret

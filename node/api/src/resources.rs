@@ -6,6 +6,7 @@ pub(crate) mod cluster;
 pub(crate) mod cursors;
 pub(crate) mod definitions;
 pub(crate) mod events;
+pub(crate) mod grants;
 pub(crate) mod history;
 pub(crate) mod isolation;
 pub(crate) mod jobs;

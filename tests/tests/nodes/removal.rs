@@ -55,11 +55,11 @@ fn must_stay_out(node: &mut Node) {
     assert!(node.data_dir.join("identity/node-key.pem").exists() && node.data_dir.join("journal/current").exists());
 }
 
-/// Starts a new machine with the name of `old`.
-fn successor(cluster: &Cluster, old: &Node) -> Node {
+/// Starts a new machine with the name of `old`. `join` has the address and the token for it.
+fn successor(cluster: &Cluster, old: &Node, join: Option<(String, String)>) -> Node {
     let mut node = old.copy_with(cluster.folder().join(format!("{}-anew", old.name)));
     node.advertise = node.quic;
-    node.join = cluster.join_line();
+    node.join = join;
     node.start();
     node
 }
@@ -94,7 +94,10 @@ fn a_dead_node_is_removed_and_a_new_machine_gets_its_name() {
     });
 
     must_stay_out(&mut cluster.nodes[dead]);
-    let _anew = successor(&cluster, &cluster.nodes[dead]);
+    // The removal has revoked the token that admitted the node.
+    let created = cluster.retry_until_accepted("POST", "/v1/tokens", &json!({"kind": "join"}));
+    let join = (cluster.nodes[asked].quic.to_string(), created["token"].as_str().expect("a token").to_owned());
+    let _anew = successor(&cluster, &cluster.nodes[dead], Some(join));
     let all: Vec<&str> = names.iter().map(String::as_str).collect();
     await_mode(&cluster, dispatcher, "quorum", &all);
     must_stay_out(&mut cluster.nodes[dead]);
@@ -182,7 +185,7 @@ fn the_survivor_of_a_pair_is_a_whole_cluster_without_the_lost_node() {
     let alone = cluster.await_alone(other);
     assert_eq!((&alone["mode"], &alone["status"]), (&json!("pair"), &json!("running (limited)")));
     let (lost, survivor) = (cluster.nodes[dispatcher].name.clone(), cluster.nodes[other].name.clone());
-    let mut early = successor(&cluster, &cluster.nodes[dispatcher]);
+    let mut early = successor(&cluster, &cluster.nodes[dispatcher], cluster.join_line());
     if dispatcher == 0 {
         // The join line names the lost node.
         early.kill();
@@ -241,7 +244,7 @@ fn a_stopped_node_gives_its_name_to_a_new_machine() {
     let mut cluster = Cluster::start(3, Options::default());
     let (dispatcher, _) = cluster.dispatcher();
     let stopped = cluster.others(dispatcher).into_iter().max().expect("another node");
-    let mut early = successor(&cluster, &cluster.nodes[stopped]);
+    let mut early = successor(&cluster, &cluster.nodes[stopped], cluster.join_line());
     assert_eq!(early.reap(SOON).code(), Some(1));
     let command = format!("relais node delete {}", early.name);
     assert!(early.log().contains("that node is online") && early.log().contains(&command), "{}", early.log());

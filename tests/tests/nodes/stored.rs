@@ -16,6 +16,7 @@ mod queue_admins;
 mod receiver;
 mod replay;
 mod requests;
+mod scopes;
 mod step_data;
 mod teams;
 mod timers;
@@ -197,7 +198,7 @@ impl Opened {
             let is_restored_alert = self.is_restored() && target.starts_with("/v1/alerts");
             let lacks_prefix = is_restored_alert && !self.archive.is_at_least("0.9.0");
             let shown = &if lacks_prefix { with_unknown_outcomes(shown) } else { shown.clone() };
-            let shown = &wording::reworded(shown);
+            let shown = &scopes::without_open_scopes(target, wording::reworded(shown));
             let mut found = None;
             look_for(LIMIT, || {
                 let mut answer = if is_of_0_6_0 { self.as_counted_before(target) } else { self.get(target) };
@@ -216,6 +217,8 @@ impl Opened {
             });
             assert_eq!(found, None, "{target}");
         }
+
+        self.await_scopes();
 
         let trail = self.get("/v1/audit?limit=500");
         let entries = trail["entries"].as_array().expect("entries");

@@ -1,23 +1,21 @@
 //! API tokens and join tokens: creating, listing and revoking. A secret appears only in the response that creates the
 //! token.
 
-pub(crate) mod grants;
 mod rights;
 
-use crate::auth::hash_of;
 use crate::auth::logins;
-use crate::backend::Backend;
+use crate::auth::{hash_of, id_text, new_secret};
 use crate::commit::{commit, commit_and_wait};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
 use crate::resources::definitions::scoping;
+use crate::resources::grants::{self, GrantSpec};
 use crate::resources::isolation::warning_for_token;
 use crate::schema::{self, Time};
 use crate::{Api, audit, read};
 use actix_web::http::StatusCode;
 use actix_web::http::header::{CACHE_CONTROL, LOCATION};
-use grants::GrantSpec;
 use relais_core::ledger::Ledger;
 use relais_protocol::access::document::DocumentId;
 use relais_protocol::access::token::{Grant, Token, TokenRole};
@@ -164,10 +162,6 @@ fn view(token: &Token) -> TokenView<'_> {
     }
 }
 
-pub(crate) fn id_text(id: u64) -> String {
-    format!("{id:016x}")
-}
-
 fn read_id(text: &str) -> Option<u64> {
     (text.len() == 16).then(|| u64::from_str_radix(text, 16).ok()).flatten()
 }
@@ -291,11 +285,6 @@ fn grants_of(body: &TokenBody) -> Result<Vec<Grant>, Problem> {
         )),
         (Some(_), ..) => Err(Problem::invalid_field("/kind", "must be `join` or `api`")),
     }
-}
-
-/// Returns a new secret of 256 random bits.
-pub(crate) fn new_secret(backend: &dyn Backend) -> String {
-    format!("rlt_{:032x}{:032x}", backend.random(), backend.random())
 }
 
 async fn create_api_token(

@@ -16,7 +16,7 @@ use super::history::send;
 use super::run_order::decide;
 use crate::auth::hash_of;
 use crate::backend::Backend;
-use crate::resources::tokens::grants::{GrantSpec, read};
+use crate::resources::grants::{GrantSpec, read};
 use relais_protocol::access::token::{Token, TokenRole};
 use relais_protocol::fields::Fields;
 use relais_protocol::record::Record;

@@ -14,6 +14,7 @@ pub(crate) mod import;
 pub(crate) mod init;
 mod kinds;
 mod leftovers;
+mod mistake;
 mod numbers;
 mod positions;
 pub mod readers;

@@ -34,9 +34,7 @@ const REWORDINGS: &[(&str, &str, &str)] = &[
     ("reason", "another job had its unique key", "another job held the same unique key"),
     // The descriptions of schedules.
     ("description", "then on the working day before", "moved to the previous working day"),
-    // The warnings about channels, tokens and sign-on.
-    ("detail", "is limited to queues", "is restricted to certain queues"),
-    ("detail", "the jobs of all queues can read", "jobs in any queue can read"),
+    // The warnings about tokens and sign-on.
     ("isolation_warning", "is worth as much as an admin token", "is effectively an admin token"),
     ("isolation_warning", "the keys of node", "the private keys stored on node"),
     ("isolation_warning", "then `relais cluster set", "then run `relais cluster set"),

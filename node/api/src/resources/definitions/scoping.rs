@@ -62,12 +62,11 @@ pub(crate) async fn limit_unscoped(api: &Api) -> Result<Vec<(DocumentId, Vec<Que
         let Some((guard, change)) = plan(&api.backend.ledger(), &id, &needs) else { continue };
         let queues = change.content.as_ref().map(|content| content.queues.clone()).unwrap_or_default();
 
-        let committed = api.backend.propose(guard, vec![Record::DocumentChanged(Box::new(change))]).await?;
+        let (target, record) = (format!("{id} to {}", in_words(&queues)), Record::DocumentChanged(Box::new(change)));
+        let committed = audit::propose_own(api, "limitDefinition", target.clone(), guard, record).await?;
         wait_until_applied(api, committed.index).await;
         if committed.outcomes.each == [Outcome::Done] {
-            let target = format!("{id} to {}", in_words(&queues));
             tracing::info!("limited the {target}");
-            audit::own_change(api, "limitDefinition", target).await;
             limited.push((id, queues));
         }
     }

@@ -1,5 +1,6 @@
 //! `POST /v1/nodes/{name}:remove` and `DELETE /v1/nodes/{name}`: remove a node from the cluster for good.
 
+use crate::auth::id_text;
 use crate::backend::RemoveOptions;
 use crate::http::problem::Problem;
 use crate::http::request::Request;
@@ -42,7 +43,8 @@ pub(crate) async fn remove(api: &Api, request: &Request, name: &str) -> HandlerR
     } else if let Some(token) = join_token_of(api, node) {
         // The token goes first: after the removal, a repeated request would no longer find it.
         api.backend.remove_node(node, RemoveOptions { dry_run: true, ..options }).await.map_err(Problem::of_removal)?;
-        api.backend.propose(premises::guard(Vec::new()), vec![Record::TokenRevoked { id: token.id }]).await?;
+        let (target, record) = (format!("{} {}", id_text(token.id), token.name), Record::TokenRevoked { id: token.id });
+        audit::propose_own(api, "revokeJoinToken", target, premises::guard(Vec::new()), record).await?;
         revoked_token = Some(token.name);
     }
     let data_dir = api.backend.remove_node(node, options).await.map_err(Problem::of_removal)?;

@@ -2,7 +2,7 @@
 
 use crate::auth::logins::{Policy, Rule, Who, stored_text};
 use crate::http::problem::Problem;
-use crate::resources::tokens::grants::{self, GrantSpec};
+use crate::resources::grants::{self, GrantSpec};
 use crate::schema;
 use relais_core::ledger::Ledger;
 use relais_protocol::access::document::{DocumentId, DocumentKind};

@@ -7,7 +7,7 @@ use crate::commit::{commit_all, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
-use crate::resources::tokens::grants::check_roles_are_known;
+use crate::resources::grants::check_roles_are_known;
 use crate::{Api, audit, read};
 use relais_core::ledger::Ledger;
 use relais_protocol::access::token::{SIGN_ON, Token, TokenRole};

@@ -2,8 +2,9 @@
 
 use super::file_lists::FileLists;
 use super::ignored::Ignored;
+use super::mistake::Mistake;
 use super::sent::{Lookalike, Role, Sent};
-use super::variables::{Mistake, Values, Variables};
+use super::variables::{Values, Variables};
 use super::{kinds, numbers, positions, scripts, sql_files};
 use crate::shared::failure::{Failure, one_line};
 use crate::shared::job_files::bundle::Bundle;

@@ -1,7 +1,7 @@
 //! The lists `files` in a document: replaces their paths by the hashes of the files, or of their sets.
 
+use super::mistake::Mistake;
 use super::sent::Sent;
-use super::variables::Mistake;
 use crate::shared::job_files::bundle::{Bundle, LocalFile};
 use crate::shared::job_files::finder::Finder;
 use crate::work::submit::input::tree::Node;

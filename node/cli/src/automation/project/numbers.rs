@@ -3,7 +3,7 @@
 //! An item that is only put into text stays as it is written. Elsewhere a number may be meant, so the author has to choose.
 
 use super::kinds;
-use super::variables::Mistake;
+use super::mistake::Mistake;
 use crate::work::submit::input::tree::Node;
 use relais_spec::description::{Form, Type};
 use relais_spec::json::escaped;

@@ -1,7 +1,7 @@
 //! Warns of a command that starts a script which the job does not get.
 
 use super::file_lists::FileLists;
-use super::variables::Mistake;
+use super::mistake::Mistake;
 use crate::work::submit::input::tree::Node;
 use std::path::Path;
 

@@ -1,7 +1,7 @@
 //! Replaces the `file` of SQL in a document by a `query` with its text.
 
+use super::mistake::Mistake;
 use super::numbers::with_field;
-use super::variables::Mistake;
 use crate::work::submit::input::tree::Node;
 use relais_protocol::jobs::kind::JobKind;
 use relais_spec::json::escaped;

@@ -3,6 +3,7 @@
 //! A workflow is sent with the variables that it reads, because some of its expressions are left for its runs. Any other document
 //! is sent with the values in place.
 
+use super::mistake::Mistake;
 use super::numbers;
 use crate::work::submit::input::tree::Node;
 use crate::work::submit::input::yaml;
@@ -13,9 +14,6 @@ use relais_spec::spelling::nearest;
 use relais_workflow::definition::vars::{self, Filler};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
-
-/// The pointer of a value, and what is wrong with it.
-pub(super) type Mistake = (String, String);
 
 /// The variables of a project in all its environments.
 #[derive(Default)]
