@@ -198,7 +198,7 @@ impl Opened {
             let is_restored_alert = self.is_restored() && target.starts_with("/v1/alerts");
             let lacks_prefix = is_restored_alert && !self.archive.is_at_least("0.9.0");
             let shown = &if lacks_prefix { with_unknown_outcomes(shown) } else { shown.clone() };
-            let shown = &scopes::without_open_scopes(target, wording::reworded(shown));
+            let shown = &self.without_open_scopes(target, wording::reworded(shown));
             let mut found = None;
             look_for(LIMIT, || {
                 let mut answer = if is_of_0_6_0 { self.as_counted_before(target) } else { self.get(target) };
@@ -217,8 +217,6 @@ impl Opened {
             });
             assert_eq!(found, None, "{target}");
         }
-
-        self.await_scopes();
 
         let trail = self.get("/v1/audit?limit=500");
         let entries = trail["entries"].as_array().expect("entries");
@@ -244,6 +242,7 @@ fn check_data_directory(version: &str) {
 fn check_backup(version: &str) {
     let mut opened = Opened::backup(Archive::of(version));
     opened.assert_shows("restored");
+    opened.await_scopes();
     opened.carry_on();
 }
 

@@ -33,7 +33,7 @@ impl Opened {
     /// A person has set the cursor for rows to 10, and the copy looks back by one.
     fn archive_only_new_data(&self) {
         let orders = json!({"connection": "shop", "query": "insert into orders values (9), (10), (11)"});
-        let insert = self.post("/v1/jobs", &json!({"kind": "sql", "payload": orders}));
+        let insert = self.post("/v1/jobs", &json!({"kind": "sql", "queue": "flows", "payload": orders}));
         self.await_success(insert["id"].as_str().expect("an id"));
         self.archive.add_file("receipts/new");
 
@@ -41,7 +41,10 @@ impl Opened {
         let run = started["id"].as_str().expect("an id");
         self.await_success(run);
 
-        assert_eq!(self.steps(run)["rows"]["result"]["rows"], 2);
+        // The row 9 is below the cursor, so only the comparison with the source finds it.
+        let result = &self.steps(run)["rows"]["result"];
+        let found = [&result["range"]["from"], &result["rows"], &result["verification"]["repaired"]];
+        assert_eq!(found, [&json!("9"), &json!(3), &json!(1)], "{result}");
         let archived = self.archive.path("files/archived");
         assert_eq!(["new", "old"].map(|name| archived.join(name).exists()), [true, false]);
     }

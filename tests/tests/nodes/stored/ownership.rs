@@ -19,7 +19,7 @@ impl Opened {
     }
 
     pub(super) fn withhold_artifact_with_rotated_secret(&self) {
-        let created = self.post("/v1/tokens", &json!({"role": "run", "name": "downloader"}));
+        let created = self.post("/v1/tokens", &json!({"role": "run", "name": "downloader", "queues": ["*"]}));
         let token = created["token"].as_str().expect("a token");
         let steps = self.steps(self.archive.id("leaky"));
         let job = steps["write"]["job"].as_str().expect("an id");
