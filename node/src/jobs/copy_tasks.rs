@@ -6,7 +6,7 @@ use crate::jobs::scans;
 use crate::jobs::secrets::Access;
 use crate::jobs::step_copies;
 use relais_core::ledger::Ledger;
-use relais_formats::{Background, ExecPayload};
+use relais_formats::{Background, ExecPayload, Mode};
 use relais_formats::{CopyFields, Record as _};
 use relais_formats::{
     CopyTask, End, FarEnd, FileAction, FilesTask, JOURNAL_DEVICE_VARIABLE, Payload, ScanTask, Secrets, Task, TestTask,
@@ -191,7 +191,7 @@ pub(crate) async fn input(
                 copy.expects_no_rows =
                     cursors::expects_no_rows(&|| node.ledger.read(), versions, job).map_err(refused)?;
             }
-            if spec.filter.since.or(spec.filter.until).is_some() {
+            if spec.mode == Mode::Move || spec.filter.since.or(spec.filter.until).is_some() {
                 copy.own_files = own_files(&node.ledger.read(), job, &spec.from, &copy);
             }
             if spec.is_incremental() && side == Side::Near {

@@ -70,7 +70,7 @@ fn a_waiting_job_keeps_the_meaning_that_it_was_accepted_with() {
         set(&cluster);
         let lease = || cluster.retry_until_accepted("POST", "/v1/leases", &json!({"wait": "25s", "lease": "5m"}));
         assert_eq!(&lease()[0]["job"]["payload"], expected, "a job of {version}");
-        drop(cluster.submit_all(&[spec]));
-        assert_eq!(lease()[0]["job"]["payload"], opened, "a new job after {version}");
+        drop(cluster.submit_all(&[json!({"kind": "external", "payload": {}, "secrets": {"PASSWORD": "db"}})]));
+        assert_eq!(lease()[0]["job"]["secrets"], opened["env"], "a new job after {version}");
     }
 }
