@@ -5,11 +5,20 @@ use std::io::Write;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
 const HTTP_PORT: u16 = 7_700;
 const QUIC_PORT: u16 = 7_800;
 /// The last byte of the test's own address. The nodes count from 1.
 const OWN_ADDRESS: u8 = 254;
+
+/// Locked for writing while this machine gains or loses an address.
+static HOST_ADDRESSES: RwLock<()> = RwLock::new(());
+
+/// Keeps other tests from changing this machine's addresses. Chromium aborts its requests whenever they change, even on loopback.
+pub fn freeze_host_addresses() -> RwLockReadGuard<'static, ()> {
+    HOST_ADDRESSES.read().unwrap_or_else(PoisonError::into_inner)
+}
 
 /// Network namespaces on one bridge. They are removed when dropped.
 #[derive(Debug)]
@@ -40,6 +49,11 @@ fn done(command: &str, input: &str) -> Result<(), String> {
     if output.status.success() { Ok(()) } else { Err(format!("`{command}`: {said}")) }
 }
 
+/// An IPv6 link-local address would appear seconds later, when the lock is released. This fails only on a machine without IPv6.
+fn without_automatic_address(link: &str) {
+    let _ = done(&format!("ip link set {link} addrgenmode none"), "");
+}
+
 impl Namespaces {
     /// Creates `count` namespaces.
     ///
@@ -55,10 +69,12 @@ impl Namespaces {
         let pid = std::process::id();
         let wires = Self { tag: format!("r{pid:x}s{serial}"), subnet: pid * 32 + serial, count };
 
+        let _changing = HOST_ADDRESSES.write().unwrap_or_else(PoisonError::into_inner);
         // Removes leftovers of an earlier run that was killed.
         wires.take_down();
         let tag = &wires.tag;
         done(&format!("ip link add {tag}b type bridge"), "")?;
+        without_automatic_address(&format!("{tag}b"));
         done(&format!("ip addr add {}/24 dev {tag}b", wires.address(OWN_ADDRESS)), "")?;
         done(&format!("ip link set {tag}b up"), "")?;
         for number in 0..count {
@@ -73,6 +89,7 @@ impl Namespaces {
         done(&format!("ip netns add {space}"), "")?;
         done(&format!("ip link add {tag}o{number} type veth peer name {tag}i{number}"), "")?;
         done(&format!("ip link set {tag}i{number} netns {space}"), "")?;
+        without_automatic_address(&format!("{tag}o{number}"));
         done(&format!("ip link set {tag}o{number} master {tag}b up"), "")?;
         self.run(number, &format!("ip addr add {own}/24 dev {tag}i{number}"), "")?;
         self.run(number, &format!("ip link set {tag}i{number} up"), "")?;
@@ -140,6 +157,7 @@ impl Namespaces {
 
 impl Drop for Namespaces {
     fn drop(&mut self) {
+        let _changing = HOST_ADDRESSES.write().unwrap_or_else(PoisonError::into_inner);
         self.take_down();
     }
 }

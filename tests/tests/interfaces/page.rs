@@ -4,6 +4,7 @@
 //! Screenshots of every view are in `target/tmp/page`.
 
 use relais_tests::cluster::{Cluster, Options, TestPermit, program};
+use relais_tests::network_namespaces::freeze_host_addresses;
 use relais_tests::tier;
 use serde_json::json;
 use std::io::{BufRead, BufReader, Write};
@@ -74,6 +75,7 @@ fn with_worker_only_node() -> Cluster {
 fn browse_by(scheme: &str, part: &str, start: fn() -> Cluster) {
     prepare();
     let _turn = TestPermit::heavy();
+    let _steady = freeze_host_addresses();
     let chromium = chromium().expect("install Chromium: `apt-get install chromium`, or set RELAIS_CHROMIUM");
     let mut cluster = start();
     let authority = cluster.nodes[0].data_dir.join("identity/ca.pem");
@@ -123,6 +125,7 @@ fn the_built_page_matches_its_source() {
 fn the_site_of_the_manual_has_no_dead_link_and_its_search_finds_the_pages() {
     prepare();
     let _turn = TestPermit::heavy();
+    let _steady = freeze_host_addresses();
     let chromium = chromium().expect("install Chromium: `apt-get install chromium`, or set RELAIS_CHROMIUM");
     let site = tempfile::tempdir().expect("a folder");
 
