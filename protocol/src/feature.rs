@@ -116,6 +116,10 @@ pub enum Feature {
     /// An external job names its secrets beside its payload. A secret or connection reaches a reserved node only through its
     /// own labels, a node remembers its join token, and a cluster with teams has no definition without a scope.
     ClosedAccess,
+    /// A run knows the version of the file that started it, and its copies record the versions that they read.
+    FileVersions,
+    /// Without an artifact store, a large artifact stays on the node that made it.
+    NodeArtifacts,
 }
 
 impl Feature {
@@ -160,7 +164,9 @@ impl Feature {
             | Self::SafeSteps
             | Self::StaysClosed
             | Self::OperateRole
-            | Self::ClosedAccess => 10,
+            | Self::ClosedAccess
+            | Self::FileVersions
+            | Self::NodeArtifacts => 10,
         }
     }
 

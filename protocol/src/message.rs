@@ -441,6 +441,8 @@ pub enum Call {
     StoreOutput(Box<crate::jobs::lease::OutputReport>),
     /// Asks the dispatcher for the stores of large kept files, with their secrets. The reply is `AttemptInput`.
     KeptStore(crate::workflows::artifacts::StoreUse),
+    /// Asks about the large artifacts that nodes hold.
+    Artifacts(crate::workflows::artifacts::ArtifactCall),
 }
 
 /// A fault that a failover drill injects into a node.
@@ -551,6 +553,8 @@ pub enum Reply {
     Workers(Vec<crate::jobs::lease::WorkerGroup>),
     /// To `StoreOutput`: the end of the output, once it has ended.
     OutputStored(Vec<u8>),
+    /// To `Artifacts`.
+    Artifacts(crate::workflows::artifacts::ArtifactAnswer),
 }
 
 /// The parts of an attempt that its order does not have.

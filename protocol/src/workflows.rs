@@ -2,6 +2,7 @@
 
 pub mod artifacts;
 pub mod link;
+pub mod reading;
 pub(crate) mod step;
 pub mod trial;
 pub mod watch;

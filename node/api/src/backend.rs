@@ -19,6 +19,7 @@ use relais_protocol::access::token::TokenRole;
 use relais_protocol::cluster::authority::RotationStep;
 use relais_protocol::ids::{DispatcherTerm, Fence, Index, JobId, NodeId};
 use relais_protocol::jobs::file::JobFile;
+use relais_protocol::jobs::job::Job;
 use relais_protocol::jobs::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeaseRequest};
 use relais_protocol::jobs::webhook::DeliveryProgress;
 use relais_protocol::message::{Call, DrillFault, JournalSummary, NodeCertificates, Reply};
@@ -376,10 +377,11 @@ pub trait Backend: Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<BoxStream<'static, io::Result<Bytes>>, BackupFailed>> {
         async { Err(BackupFailed::NoAuthority) }.boxed()
     }
-    /// Reads a kept file that is in a store, or says why this node can't.
+    /// Reads an artifact that is too large for the ledger, or says why this node can't.
     fn large_kept_file(
         &self,
         _run: JobId,
+        _job: Job,
         _file: JobFile,
     ) -> BoxFuture<'static, Result<BoxStream<'static, io::Result<Bytes>>, String>> {
         async { Err("this node can't reach any storage".to_owned()) }.boxed()

@@ -102,6 +102,8 @@ pub struct StartConfig {
     pub stop_timeout_ms: u64,
     /// The maximum size of the stored output of all jobs, in bytes. `None` means a quarter of the disk.
     pub max_output: Option<u64>,
+    /// The maximum size of the large artifacts that the node holds, in bytes. `None` means a quarter of the disk.
+    pub max_artifacts: Option<u64>,
     /// The file that also gets the output of jobs, as JSON lines. `-` is standard output.
     pub output_log: Option<PathBuf>,
     /// Serve HTTP on addresses other than loopback even if there is no API token.

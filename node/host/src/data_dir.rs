@@ -368,7 +368,7 @@ pub fn purge(path: &Path) -> Result<(), DataDirError> {
     let own: Vec<PathBuf> = folders
         .all()
         .into_iter()
-        .chain([folders.spare(), folders.unsettled(), folders.sign_of_life()])
+        .chain([folders.spare(), folders.artifacts(), folders.unsettled(), folders.sign_of_life()])
         .chain(files)
         .collect();
     let place = |entry: &Path| {

@@ -10,6 +10,7 @@ use relais_core::ledger::Ledger;
 use relais_formats::{ArtifactStore, TestTask};
 use relais_protocol::access::document::{DocumentChange, DocumentKind};
 use relais_protocol::access::secret::{Plaintext, SealedFor};
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::jobs::file::FileHash;
 use relais_protocol::message::AttemptInput;
@@ -32,7 +33,8 @@ const RETRY_MS: u64 = 600_000;
 /// The text of the document for a store that a run used as the cluster's.
 const CLUSTER_STORE: &str = "cluster";
 
-const NO_STORE: &str = "the artifacts exceed 16 MiB, so they need an artifact store; add `keep_in: CONNECTION` to the \
+const NO_STORE: &str = "the artifacts exceed 16 MiB, so they need an artifact store until the upgrade is finished; \
+    add `keep_in: CONNECTION` to the \
     workflow, or set `keep_in` in the cluster's settings";
 
 /// A store with files of a run. The name of its document has both.
@@ -111,11 +113,15 @@ impl ArtifactStores {
         Ok(Used::all(&ledger).filter(|used| used.run == id || reused_runs.contains(&used.run)).collect())
     }
 
+    /// Returns no store if the files stay on their node.
     fn to_write(&self, id: JobId, versions: &Versions) -> Result<Vec<Used>, String> {
         let run = self.node.ledger.read().job(id).ok_or("its run was deleted")?;
         let workflow = versions.of(&|| self.node.ledger.read(), &run.spec)?;
         let store = store::store_of(&workflow).or_else(|| self.node.ledger.read().settings().keep_in.clone());
-        Ok(vec![Used { run: id, store: store.ok_or(NO_STORE)? }])
+        if store.is_none() && !Feature::NodeArtifacts.is_in(self.node.ledger.read().rules()) {
+            return Err(NO_STORE.to_owned());
+        }
+        Ok(Vec::from_iter(store.map(|store| Used { run: id, store })))
     }
 
     /// For a store that its workflow has chosen, the step needs the same rights as a copy through the connection.

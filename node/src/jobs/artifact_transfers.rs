@@ -31,9 +31,9 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// How often another node asks for those that the dispatcher does not see, in ms.
 const OF_OTHERS_MS: u64 = 60_000;
 
-/// Checks that an attempt has a store to write to.
-pub(crate) async fn check_store(inputs: &JobInputs, (job, fence): (JobId, Fence)) -> Result<(), String> {
-    stores(inputs, StoreUse::Write(job, fence)).await.map(drop)
+/// Returns whether an attempt has a store to write to.
+pub(crate) async fn has_store(inputs: &JobInputs, (job, fence): (JobId, Fence)) -> Result<bool, String> {
+    Ok(!stores(inputs, StoreUse::Write(job, fence)).await?.is_empty())
 }
 
 /// Stores files of an attempt.

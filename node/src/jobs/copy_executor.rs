@@ -8,10 +8,12 @@ use crate::jobs::inputs::JobInputs;
 use crate::jobs::scans;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use relais_formats::{CopyTask, SEEN_VARIABLE, ScanTask, Task as EngineTask};
+use relais_formats::{CopyTask, READING_VARIABLE, SEEN_VARIABLE, ScanTask, Task as EngineTask};
+use relais_protocol::ids::JobId;
 use relais_protocol::jobs::job::ErrorKind;
 use relais_protocol::jobs::role::JobRole;
 use relais_protocol::message::{Call, Reply};
+use relais_protocol::record::Record;
 use relais_worker::executor::{AttemptResult, Exec, Executor, Outcome, StopReason, StopSignal, Task};
 use relais_workflow::cursors;
 use serde_json::{Map, Value};
@@ -53,10 +55,13 @@ impl CopyExecutor {
 
         let (copy, scan) = match parsed {
             Some(EngineTask::Copy(copy)) => (Some(copy), None),
-            Some(EngineTask::Scan(scan)) => (None, Some((scan, SeenFile::new(&mut task)))),
+            Some(EngineTask::Scan(scan)) => (None, Some((scan, EngineFile::new(&mut task, SEEN_VARIABLE)))),
             _ => (None, None),
         };
-        let seen = copy.as_ref().is_some_and(|copy| copy.seen.is_some()).then(|| SeenFile::new(&mut task));
+        let seen =
+            copy.as_ref().is_some_and(|copy| copy.seen.is_some()).then(|| EngineFile::new(&mut task, SEEN_VARIABLE));
+        let records_reading = copy.as_ref().is_some_and(|copy| copy.records_reading);
+        let reading = records_reading.then(|| EngineFile::new(&mut task, READING_VARIABLE));
         let far = copy.as_ref().and_then(|copy| copy.far.clone());
         let far = far.map(|far| (far, EngineSocket::new().inspect(|socket| task.extra_env.push(socket.variable()))));
         let (attempt, progress, mut failure) = ((task.job, task.fence), task.progress.clone(), None);
@@ -94,6 +99,14 @@ impl CopyExecutor {
                 format!("the data was copied, but the cursor could not be saved: {why}; retry the job or its run");
             (ended.outcome, ended.error) = (Outcome::Failed, Some((ErrorKind::Worker, message)));
         }
+        if let Some(file) = reading
+            && ended.outcome == Outcome::Succeeded
+            && let Err(why) = self.save_reading(attempt.0, file).await
+        {
+            let message =
+                format!("the data was copied, but the list of its files could not be saved: {why}; retry the run");
+            (ended.outcome, ended.error) = (Outcome::Failed, Some((ErrorKind::Worker, message)));
+        }
         if let Some((scan, file)) = scan
             && ended.outcome == Outcome::Succeeded
             && let Err(why) = self.start_runs(&scan, ended.result.as_deref(), file).await
@@ -120,7 +133,7 @@ impl CopyExecutor {
         &self,
         copy: &CopyTask,
         ended: &AttemptResult,
-        file: Option<std::io::Result<SeenFile>>,
+        file: Option<std::io::Result<EngineFile>>,
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
         let seen = match file.transpose()? {
             Some(file) => Some(tokio::fs::read_to_string(file.file.path()).await?),
@@ -136,11 +149,25 @@ impl CopyExecutor {
         Ok(())
     }
 
+    async fn save_reading(
+        &self,
+        job: JobId,
+        file: std::io::Result<EngineFile>,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let record = tokio::fs::read_to_string(file?.file.path()).await?;
+        // An attempt that only finds the receipt of an earlier one doesn't know which files that one loaded.
+        if !record.is_empty() {
+            let change = Record::DocumentChanged(Box::new(copy_tasks::reading_change(job, record)));
+            self.client.clone().propose(vec![change]).await.map_err(|_| "the journal write failed")?;
+        }
+        Ok(())
+    }
+
     async fn start_runs(
         &self,
         scan: &ScanTask,
         result: Option<&str>,
-        file: std::io::Result<SeenFile>,
+        file: std::io::Result<EngineFile>,
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
         let seen = tokio::fs::read_to_string(file?.file.path()).await?;
         let found = serde_json::from_str(result.unwrap_or_default())?;
@@ -213,20 +240,20 @@ fn shares_file(task: &mut Task) -> std::io::Result<NamedTempFile> {
     Ok(file)
 }
 
-/// The file for [`SEEN_VARIABLE`]. The engine's user may be any, so all may write it, but only the engine learns its name.
-struct SeenFile {
+/// A file in which the engine leaves a list for the node. The engine's user may be any, so all may write it, but only the engine learns its name.
+struct EngineFile {
     file: NamedTempFile,
     _folder: TempDir,
 }
 
-impl SeenFile {
-    fn new(task: &mut Task) -> std::io::Result<Self> {
+impl EngineFile {
+    fn new(task: &mut Task, variable: &str) -> std::io::Result<Self> {
         let folder =
             tempfile::Builder::new().prefix("relais-seen-").permissions(Permissions::from_mode(0o700)).tempdir()?;
         let file = tempfile::Builder::new().rand_bytes(24).tempfile_in(&folder)?;
         file.as_file().set_permissions(Permissions::from_mode(0o666))?;
         std::fs::set_permissions(&folder, Permissions::from_mode(0o711))?;
-        task.extra_env.push((SEEN_VARIABLE.to_owned(), file.path().display().to_string()));
+        task.extra_env.push((variable.to_owned(), file.path().display().to_string()));
         Ok(Self { file, _folder: folder })
     }
 }

@@ -7,14 +7,14 @@ use crate::jobs::secrets::Access;
 use crate::jobs::step_copies;
 use relais_core::ledger::Ledger;
 use relais_formats::{Background, ExecPayload, Mode};
-use relais_formats::{CopyFields, Record as _};
+use relais_formats::{CopyFields, CopySpec, Readings, Record as _};
 use relais_formats::{
     CopyTask, End, FarEnd, FileAction, FilesTask, JOURNAL_DEVICE_VARIABLE, Payload, ScanTask, Secrets, Task, TestTask,
 };
 use relais_protocol::access::document::{DocumentChange, DocumentKind};
 use relais_protocol::access::secret::Plaintext;
 use relais_protocol::fields::{Fields, field, of};
-use relais_protocol::ids::{Fence, NodeId};
+use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::jobs::group::GroupId;
 use relais_protocol::jobs::job::Job;
 use relais_protocol::jobs::kind::JobKind;
@@ -22,10 +22,11 @@ use relais_protocol::jobs::spec::Origin;
 use relais_protocol::message::AttemptInput;
 use relais_protocol::record::Record;
 use relais_protocol::time::UnixMs;
+use relais_protocol::workflows::reading::reading_of;
 use relais_spec::access::{labels_for, may_receive};
 use relais_worker::executor::InputError;
 use relais_workflow::run::receipts;
-use relais_workflow::{Versions, cursors, own_files, read_files};
+use relais_workflow::{Versions, cursors, inbox_task, is_removed_later, own_files, read_files};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::MetadataExt;
@@ -143,11 +144,12 @@ pub(crate) async fn input(
             let mut payload = serde_json::from_str(&job.spec.payload).map_err(refused)?;
             step_copies::set_window(&node.ledger.read(), job, &mut payload);
             let store = TestTask { connection: connections.remove(&files.connection).unwrap_or_default(), secrets };
-            let seen = match files.action {
-                FileAction::List => BTreeMap::new(),
-                FileAction::Delete => read_files(&|| node.ledger.read(), versions, job, &files).map_err(refused)?,
+            let readings = match files.action {
+                FileAction::List => Readings::default(),
+                FileAction::Delete => read_files(&|| node.ledger.read(), versions, job, &files.connection, &files.path)
+                    .map_err(refused)?,
             };
-            Task::Files(FilesTask { payload: payload.to_string(), store, submitted_at: job.created_at, seen })
+            Task::Files(FilesTask { payload: payload.to_string(), store, submitted_at: job.created_at, readings })
         }
         Payload::Scan(scan) => {
             let watch = job.role().watch().cloned();
@@ -177,6 +179,7 @@ pub(crate) async fn input(
                 shard_count: spec.shards(),
                 submitted_at,
                 run: job.spec.run().cloned(),
+                work: step_copies::work_of(job),
                 ..CopyTask::default()
             };
 
@@ -191,7 +194,10 @@ pub(crate) async fn input(
                 copy.expects_no_rows =
                     cursors::expects_no_rows(&|| node.ledger.read(), versions, job).map_err(refused)?;
             }
-            if spec.mode == Mode::Move || spec.filter.since.or(spec.filter.until).is_some() {
+            if side == Side::Near {
+                add_run_files(node, versions, job, &spec, &mut copy).map_err(refused)?;
+            }
+            if spec.mode == Mode::Move || copy.records_reading || spec.filter.since.or(spec.filter.until).is_some() {
                 copy.own_files = own_files(&node.ledger.read(), job, &spec.from, &copy);
             }
             if spec.is_incremental() && side == Side::Near {
@@ -212,22 +218,53 @@ pub(crate) async fn input(
     Ok(AttemptInput { payload, fields, ..input })
 }
 
+/// Tells a step which versions it may move, or whether a later step needs to know which ones it read.
+fn add_run_files(
+    node: &Node,
+    versions: &Versions,
+    job: &Job,
+    spec: &CopySpec,
+    copy: &mut CopyTask,
+) -> Result<(), String> {
+    let source = || node.ledger.read();
+    *copy.inbox = inbox_task(&source, versions, job, spec)?;
+
+    let End::Connection { name, path } = &spec.from else { return Ok(()) };
+    let path = copy.expand(path);
+    if spec.mode == Mode::Move {
+        *copy.readings = read_files(&source, versions, job, name, &path)?;
+    } else if spec.export().is_none() && !spec.dry_run {
+        copy.records_reading = is_removed_later(&source, versions, job, name, &path)?;
+    }
+    Ok(())
+}
+
+/// Returns the change that stores which file versions a step read.
+pub(crate) fn reading_change(job: JobId, record: String) -> DocumentChange {
+    DocumentChange::put(reading_of(job), record, None)
+}
+
 /// Returns the changes to documents with which an attempt of this job stores its progress. Their contents are placeholders.
 pub(crate) fn changes_after_attempt(node: &Node, versions: &Versions, job: &Job) -> Vec<DocumentChange> {
     let spec = match Payload::parse(&job.spec.payload) {
-        Ok(Payload::Copy(spec)) if spec.is_incremental() => spec,
+        Ok(Payload::Copy(spec)) => spec,
         Ok(Payload::Scan(scan)) => {
             return job.role().watch().map_or_else(Vec::new, |watch| scans::changes(watch, &scan));
         }
         _ => return Vec::new(),
     };
 
+    let reading = job.role().step().map(|_| reading_change(job.id, String::new()));
+    if !spec.is_incremental() {
+        return Vec::from_iter(reading);
+    }
+
     let mut task = CopyTask { run: job.spec.run().cloned(), ..CopyTask::default() };
     // The task gets its keys before the checks that can fail once the attempt has changed its table.
     drop(cursors::open(&|| node.ledger.read(), versions, job, &spec, &mut task, &mut Vec::new()));
     let records = cursors::after_attempt(&task, Some(&Value::Null), Some("\n".to_owned()));
     let change = |record| if let Record::DocumentChanged(change) = record { Some(*change) } else { None };
-    records.into_iter().filter_map(change).collect()
+    records.into_iter().filter_map(change).chain(reading).collect()
 }
 
 /// Returns how many running jobs use each connection.

@@ -50,6 +50,13 @@ pub(crate) fn files(ledger: &Ledger, job: &Job, spec: &CopySpec, target: &str) -
     Some(files.into_values().collect())
 }
 
+/// Returns the copies whose files a step could deliver again.
+pub(crate) fn copies_of_run(ledger: &Ledger, job: &Job) -> Vec<Job> {
+    let Some(run) = job.workflow_run_id().and_then(|id| ledger.job(id)) else { return Vec::new() };
+    let runs = replaced_children(ledger, &run).into_iter().chain([run.id]);
+    runs.flat_map(|id| ledger.step_jobs(id, JobKind::Copy)).collect()
+}
+
 fn patterns_of(job: &Job) -> [Json; 2] {
     let filter = CopyFields::of_text(&job.spec.payload).from.filter;
     [filter.include.json().clone(), filter.exclude.json().clone()]

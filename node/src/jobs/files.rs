@@ -5,6 +5,7 @@ use crate::base::client::DispatcherClient;
 use crate::base::node::Node;
 use crate::jobs::artifact_transfers;
 use crate::jobs::inputs::JobInputs;
+use crate::jobs::node_artifacts::NodeArtifacts;
 use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -13,7 +14,7 @@ use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::jobs::file::{FileHash, JobFile, PIECE_BYTES, cut};
 use relais_protocol::message::{Call, Reply};
 use relais_protocol::record::{Outcome, Record, Refusal};
-use relais_worker::executor::{Artifacts, FileStore};
+use relais_worker::executor::{Artifacts, FetchError, FileStore, Location};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +33,7 @@ pub(crate) struct JobFiles {
     pub node: Arc<Node>,
     pub client: Arc<DispatcherClient>,
     pub inputs: Arc<JobInputs>,
+    pub artifacts: Arc<NodeArtifacts>,
 }
 
 /// Returns a piece if the ledger of this node has it.
@@ -75,18 +77,28 @@ impl FileStore for JobFiles {
         async move { files.find(file, index).await }.boxed()
     }
 
-    fn check_store(&self, attempt: (JobId, Fence)) -> BoxFuture<'static, Result<(), String>> {
-        let inputs = self.inputs.clone();
-        async move { artifact_transfers::check_store(&inputs, attempt).await }.boxed()
+    fn choose_location(&self, attempt: (JobId, Fence), bytes: u64) -> BoxFuture<'static, Result<Location, String>> {
+        let own = self.clone();
+        async move {
+            if artifact_transfers::has_store(&own.inputs, attempt).await? {
+                return Ok(Location::Store);
+            }
+            own.artifacts.make_room(bytes).await.map(|()| Location::Node)
+        }
+        .boxed()
     }
 
     fn put(
         &self,
         attempt: (JobId, Fence),
+        run: JobId,
         files: Vec<LargeFile>,
         folder: PathBuf,
     ) -> BoxFuture<'static, Result<(), String>> {
         let own = self.clone();
+        if files.iter().any(|large| large.file.is_on_node()) {
+            return async move { own.artifacts.put(run, files, folder).await }.boxed();
+        }
         async move { artifact_transfers::put(&own.node, &own.inputs, attempt, files, folder).await }.boxed()
     }
 
@@ -95,9 +107,21 @@ impl FileStore for JobFiles {
         attempt: (JobId, Fence),
         files: Vec<JobFile>,
         folder: PathBuf,
-    ) -> BoxFuture<'static, Result<(), String>> {
+    ) -> BoxFuture<'static, Result<(), FetchError>> {
         let own = self.clone();
-        async move { artifact_transfers::fetch(&own.node, &own.inputs, attempt, files, folder).await }.boxed()
+        let (on_nodes, in_store): (Vec<_>, Vec<_>) = files.into_iter().partition(JobFile::is_on_node);
+        async move {
+            if !on_nodes.is_empty() {
+                own.artifacts.fetch(attempt, on_nodes, &folder).await?;
+            }
+            if in_store.is_empty() {
+                return Ok(());
+            }
+            artifact_transfers::fetch(&own.node, &own.inputs, attempt, in_store, folder)
+                .await
+                .map_err(FetchError::Failed)
+        }
+        .boxed()
     }
 
     fn keep(&self, job: JobId, fence: Fence, files: Artifacts) -> BoxFuture<'static, Result<(), String>> {

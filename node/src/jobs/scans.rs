@@ -10,6 +10,7 @@ use relais_core::ledger::Ledger;
 use relais_formats::{NewFile, Payload, ScanResult, ScanSpec, ScanTask};
 use relais_host::entropy::new_job_id;
 use relais_protocol::access::document::{DocumentChange, DocumentId, DocumentKind};
+use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, Owner, field};
 use relais_protocol::ids::JobId;
 use relais_protocol::jobs::job::Job;
@@ -146,14 +147,15 @@ pub(crate) fn changes(watch: &Watch, scan: &ScanSpec) -> Vec<DocumentChange> {
     vec![put(arrival_id(&watch.workflow)), put(seen_id(watch, scan))]
 }
 
-/// Returns the record that starts the run for a file.
-fn trigger(watch: &Watch, scan: &ScanSpec, file: &NewFile, job: JobId) -> Result<Record, String> {
+/// Returns the record that starts the run for a file. The previous release can't store the file's version.
+fn trigger(watch: &Watch, scan: &ScanSpec, file: &NewFile, has_version: bool, job: JobId) -> Result<Record, String> {
     let name = ScheduleName::parse(&watch.workflow)?;
     let mut params: Value = serde_json::from_str(&watch.params).map_err(|error| error.to_string())?;
     params[&watch.param] = file.path.as_str().into();
 
     let key = format!("{}/{}", seen_id(watch, scan).name, file.hash);
     let fields = Fields::of(field::Params(params.to_string())).with(field::Key((key, 0)));
+    let fields = fields.with_optional(has_version.then(|| field::TriggerFile(file.version.clone())));
     Ok(Record::ScheduleTriggered { by: format!("files/{name}"), name, job, fields })
 }
 
@@ -166,8 +168,9 @@ pub(crate) fn may_start(job: &Job, record: &Record) -> bool {
 
         let params: Value = serde_json::from_str(fields.params()?).ok()?;
         let (_, hash) = fields.key()?.0.split_once('/')?;
-        let file = NewFile { path: params[&watch.param].as_str()?.to_owned(), hash: hash.to_owned() };
-        trigger(watch, &scan, &file, *run).ok()
+        let version = fields.trigger_file().cloned().unwrap_or_default();
+        let file = NewFile { path: params[&watch.param].as_str()?.to_owned(), hash: hash.to_owned(), version };
+        trigger(watch, &scan, &file, fields.trigger_file().is_some(), *run).ok()
     };
     expected().as_ref() == Some(record)
 }
@@ -186,8 +189,9 @@ pub(crate) async fn start_runs(
         Ok(mut committed) => Ok(committed.outcomes.each.pop()),
         Err(error) => Err(error.to_string()),
     };
-    for file @ NewFile { path, hash } in &found.files {
-        match propose(trigger(watch, &scan, file, new_job_id(&node.clock))?).await? {
+    let has_versions = Feature::FileVersions.is_in(node.ledger.read().rules());
+    for file @ NewFile { path, hash, .. } in &found.files {
+        match propose(trigger(watch, &scan, file, has_versions, new_job_id(&node.clock))?).await? {
             Some(Outcome::Submitted { .. }) => seen.extend([hash, "\n"]),
             // The file waits for a later scan.
             Some(Outcome::Refused(Refusal::Overlaps(_))) => break,

@@ -6,6 +6,7 @@ use relais_formats::{CopySpec, CopyTask, End, pin_window};
 use relais_protocol::jobs::file::JobFile;
 use relais_protocol::jobs::job::Job;
 use relais_protocol::jobs::role::WorkflowRun;
+use relais_workflow::run::state::item_of;
 
 /// A run that begins so long after its time is one for the past, in ms.
 const PAST_MS: u64 = 600_000;
@@ -35,4 +36,11 @@ pub(crate) fn files(ledger: &Ledger, job: &Job, spec: &CopySpec, task: &CopyTask
     }
     let End::Artifacts(target) = &spec.to else { return None };
     if spec.is_incremental() { earlier_deliveries::files(ledger, job, spec, &task.expand(target)) } else { None }
+}
+
+/// Returns a text that all runs of a schedule share, or all runs of a step's item.
+pub(crate) fn work_of(job: &Job) -> Option<String> {
+    let step = job.role().step().map(|step| &step.name);
+    let item = item_of(job).map(|(_, item)| item);
+    Some(serde_json::json!([job.spec.run()?.schedule, step, item]).to_string())
 }

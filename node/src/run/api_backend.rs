@@ -24,6 +24,7 @@ use relais_protocol::access::guard::Guard;
 use relais_protocol::access::secret::{Plaintext, SealedFor};
 use relais_protocol::ids::{Fence, Index, JobId, NodeId};
 use relais_protocol::jobs::file::JobFile;
+use relais_protocol::jobs::job::Job;
 use relais_protocol::jobs::lease::{HeartbeatAnswer, LeaseGrant, LeaseHeartbeat, LeaseRequest, OutputReport};
 use relais_protocol::jobs::webhook::DeliveryProgress;
 use relais_protocol::message::{Call, DrillFault, JournalSummary, Reply};
@@ -181,10 +182,16 @@ impl Backend for ApiBackend {
     fn large_kept_file(
         &self,
         run: JobId,
+        job: Job,
         file: JobFile,
     ) -> BoxFuture<'static, Result<BoxStream<'static, io::Result<Bytes>>, String>> {
         let services = self.0.clone();
-        let download = async move { artifact_transfers::download(&services.node, &services.inputs, run, file).await };
+        let download = async move {
+            if file.is_on_node() {
+                return services.artifacts.clone().download(&job, &file).await;
+            }
+            artifact_transfers::download(&services.node, &services.inputs, run, file).await
+        };
         let mut task = AbortOnDrop(self.0.node.runtime.spawn(download));
         async move { (&mut task.0).await.unwrap_or_else(|_| Err(STOPPING.to_owned())) }.boxed()
     }

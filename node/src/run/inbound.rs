@@ -21,6 +21,7 @@ use relais_protocol::message::{
     CALL_BYTES_MAX, CONTROL_BYTES_MAX, Call, Control, ControlAnswer, DATAGRAM_BYTES_MAX, Datagram, OrdersAnswer, Reply,
 };
 use relais_protocol::nodes::network::NodeAddress;
+use relais_protocol::workflows::artifacts::ArtifactCall;
 use relais_transport::{
     DisconnectReason, FrameReceiver, FrameSender, Inbound, JoinOutcome, JournalRequest, PeerInfo, Purpose, Refusal,
     Tunnel,
@@ -250,6 +251,7 @@ impl Services {
                 Node::reply(self.removal.clone().remove_here(other, force, dry_run).await)
             }
             Call::ExchangeKeys(_) if node.is_worker_only => Reply::Refused(WORKER_ONLY.to_owned()),
+            Call::Artifacts(ArtifactCall::Piece(held, index)) => self.artifacts.serve(held, index).await,
             call @ (Call::ExchangeKeys(_)
             | Call::Seal(..)
             | Call::RotateKey
@@ -257,6 +259,7 @@ impl Services {
             | Call::Mask(..)
             | Call::SecretsOf(..)
             | Call::KeptStore(_)
+            | Call::Artifacts(_)
             | Call::Workers
             | Call::JobCheckpoints(_)
             | Call::ConnectionUsers) => self.inputs.answer(from, call).await,

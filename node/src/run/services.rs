@@ -29,6 +29,8 @@ use crate::cluster::voters::Voters;
 use crate::jobs::copy_tunnels::CopyTunnels;
 use crate::jobs::external_output::ExternalOutput;
 use crate::jobs::inputs::JobInputs;
+use crate::jobs::node_artifacts::NodeArtifacts;
+use crate::jobs::node_artifacts::shelf::Shelf;
 use crate::jobs::output::JobOutput;
 use crate::jobs::progress::Progress;
 use crate::jobs::secrets::Secrets;
@@ -63,6 +65,7 @@ pub(crate) struct Services {
     pub output: Arc<JobOutput>,
     pub external_output: Arc<ExternalOutput>,
     pub inputs: Arc<JobInputs>,
+    pub artifacts: Arc<NodeArtifacts>,
     pub tunnels: Arc<CopyTunnels>,
     pub progress: Arc<Progress>,
     pub forwarding: Arc<Forwarding>,
@@ -79,6 +82,8 @@ pub(crate) struct ServicesParts {
     pub is_moved: bool,
     /// The output of the jobs that ran here.
     pub output: Output,
+    /// The large artifacts that this node holds.
+    pub shelf: Shelf,
     /// Seeds the random choices of gossip.
     pub seed: u64,
     /// Bytes of disk space below which the journal is closed.
@@ -134,6 +139,7 @@ impl Services {
             admission: Admission::new(node.clone(), client.clone(), voters.clone(), removal.clone()),
             removal,
             departure,
+            artifacts: NodeArtifacts::new(node.clone(), inputs.clone(), replica.clone(), parts.shelf),
             tunnels: CopyTunnels::new(node.clone(), inputs.clone(), output.store.clone()),
             external_output: ExternalOutput::new(node.clone(), inputs.clone(), output.store.clone()),
             inputs,
@@ -190,6 +196,7 @@ impl Services {
             "kept files",
             artifact_transfers::clean_up(self.node.clone(), self.inputs.clone(), self.client.clone()),
         );
+        vital::spawn(runtime, "large artifacts", self.artifacts.clone().clean_up());
         vital::spawn(runtime, "instances", instances::report_health(self.node.clone(), self.client.clone()));
         vital::spawn(runtime, "rules", upgrade::follow_rules(self.node.clone()));
         vital::spawn(runtime, "outages", alerts::outages::run(self.node.clone(), self.client.clone()));

@@ -10,7 +10,7 @@ use super::inbound::NodeInbound;
 use super::runtime::CoreRuntime;
 use super::services::{Services, ServicesParts};
 use super::signals::StopSignals;
-use super::worker::{CustomHandlers, JobSetup, open_output, start_worker};
+use super::worker::{CustomHandlers, JobSetup, open_output, space_to_leave, start_worker};
 use super::{StartFailed, addresses, container_engine, election_thread, own_address, service_manager, term};
 use crate::base::journal_link::JournalLink;
 use crate::base::logging::print_line;
@@ -20,6 +20,7 @@ use crate::base::supervisor::{self, Shutdown};
 use crate::base::vital;
 use crate::cluster::certificates::http_names;
 use crate::cluster::{fitness, health_command};
+use crate::jobs::node_artifacts::shelf::Shelf;
 use actix_rt::ArbiterHandle;
 use futures::FutureExt;
 use parking_lot::Mutex;
@@ -161,11 +162,12 @@ fn create_services(
         state_file,
     });
 
+    let shelf = Shelf::new(node.folders.artifacts(), config.max_artifacts, space_to_leave(config));
     let http_names = http_names(config, &node.name);
     let seed = entropy::random_u64();
     Ok(Services::new(
         node,
-        ServicesParts { dir, is_moved, output, seed, min_free: config.min_free, reserve, http_names },
+        ServicesParts { dir, is_moved, output, shelf, seed, min_free: config.min_free, reserve, http_names },
     ))
 }
 

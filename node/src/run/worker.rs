@@ -50,9 +50,13 @@ pub(super) fn open_output(config: &StartConfig, folder: PathBuf, node: String) -
             .map_err(|e| StartFailed(format!("cannot open `{}` for --output-log: {e}", path.display())))
     });
 
-    // This is 1.5 times the space that the journal needs, so that old output is deleted before new work is refused.
-    let free_bytes = config.min_free.saturating_add(config.min_free / 2);
-    Ok(output.with_quota(Quota { max_bytes: config.max_output, free_bytes }).with_json_log(json_log.transpose()?))
+    let quota = Quota { max_bytes: config.max_output, free_bytes: space_to_leave(config) };
+    Ok(output.with_quota(quota).with_json_log(json_log.transpose()?))
+}
+
+/// Returns 1.5 times the space that the journal needs, so that old output and artifacts are deleted before new work is refused.
+pub(super) fn space_to_leave(config: &StartConfig) -> u64 {
+    config.min_free.saturating_add(config.min_free / 2)
 }
 
 pub(super) fn start_worker(
@@ -75,6 +79,7 @@ pub(super) fn start_worker(
                 node: node.clone(),
                 inputs: services.inputs.clone(),
                 client: services.client.clone(),
+                artifacts: services.artifacts.clone(),
             });
             let messages = Arc::new(MessageExecutor::new(clock.clone(), files.clone()));
             let exec = Exec::new(spawner.clone(), Arc::clone(&clock))

@@ -44,6 +44,8 @@ impl WorkerRights<'_> {
             Call::AttemptInput(..) | Call::KeptStore(_) => Some(call),
             // A file or a token is named by its SHA-256, which can't be guessed. A token's hash is no credential.
             Call::FilePiece(..) | Call::TokenLookup { .. } => Some(call),
+            // The dispatcher checks the attempts in these, and a piece is named by its file's hash.
+            Call::Artifacts(_) => Some(call),
             // These change nothing, and their replies contain neither jobs nor secrets.
             Call::ReadIndex
             | Call::Lineage

@@ -9,7 +9,6 @@ mod choices;
 mod chosen_names;
 mod comparisons;
 mod cursors;
-mod deletes;
 mod expressions;
 mod fields;
 mod links;
@@ -140,7 +139,6 @@ pub fn check(text: &[u8], name: Option<&str>) -> Result<ValidWorkflow, SpecError
 fn check_hazards(workflow: &Workflow, written: &Written, errors: &mut FieldErrors) {
     let conditions: Vec<_> = workflow.steps.iter().map(truth::condition_of).collect();
     approvals::check(workflow, &conditions, errors);
-    deletes::check(workflow, errors);
     placeholders::check(&workflow.steps, errors);
     cursors::check_hazards(workflow, errors);
     starts::check_literal_params(&written.on, errors);

@@ -16,6 +16,7 @@ pub(crate) mod copy_step;
 pub(crate) mod data;
 mod expectation;
 mod graph;
+pub(crate) mod inbox;
 pub(crate) mod job;
 pub(crate) mod kinds;
 pub(crate) mod links;
@@ -34,6 +35,7 @@ pub use starts::Hook;
 pub use step::Step;
 
 use crate::definition::copy_step::{Values, Write};
+use crate::definition::inbox::Inbox;
 use crate::definition::params::Param;
 use crate::names::{Ordered, unknown};
 use relais_core::ledger::Ledger;
@@ -94,6 +96,8 @@ pub struct Workflow {
     pub hook: Option<Hook>,
     /// When a new file must have come.
     pub expected_file: Option<Expectation>,
+    /// Set if its file trigger moves each file out of the watched directory.
+    pub(crate) inbox: Option<Inbox>,
     /// Where its large kept files are stored.
     pub(crate) keep_in: Json,
     pub(crate) times: Times,
@@ -109,9 +113,11 @@ impl Workflow {
     pub(crate) fn read(written: &Written, errors: &mut FieldErrors) -> Self {
         let params = written.params.iter().flat_map(|params| &params.0);
         let params: Vec<Param> = params.map(|(name, fields)| Param::read(name, fields)).collect();
-        let steps = written.steps.as_ref().map_or(&[][..], |steps| &steps.0);
-        let (mut steps, order) =
-            step::read_all(steps, &written.defaults, Values { params: &params, vars: &written.vars }, errors);
+        let own = written.steps.as_ref().map_or(&[][..], |steps| &steps.0);
+        let inbox = Inbox::read(&written.on.get("files"));
+        let filings = inbox.as_ref().map(|inbox| inbox.steps(own, &written.defaults)).unwrap_or_default();
+        let values = Values { params: &params, vars: &written.vars };
+        let (mut steps, order) = step::read_all(own, &filings, &written.defaults, values, errors);
 
         let choices = Json::map(params.iter().filter_map(|param| Some((&param.name, param.listed_values()?))));
         for step in &mut steps {
@@ -122,6 +128,7 @@ impl Workflow {
             name: written.workflow.clone().unwrap_or_default(),
             params,
             vars: written.vars.clone(),
+            inbox,
             keep_in: written.keep_in.clone(),
             steps,
             order,
@@ -171,10 +178,13 @@ impl Workflow {
                 let CopyFields { to, mode, .. } = &copy.fields;
                 to.deleted.is_given() || to.allow_empty.is_given() || (copy.is_load() && mode.is_given())
             });
+            let of_load = step.copy().and_then(|copy| copy.fields.newer_load_field());
             limit
                 .map(|limit| format!("/steps/{}/{}", step.name, limit.name()))
                 .or(of_table.then(|| step.pointer("/payload/to")))
                 .or(of_cursor.then(|| step.pointer("/payload/cursor")))
+                .or(of_load.map(|pointer| step.pointer(&format!("/payload{pointer}"))))
+                .or(step.filing.map(inbox::Filing::pointer))
         };
         Some((Feature::SafeSteps, self.steps.iter().find_map(newer)?))
     }

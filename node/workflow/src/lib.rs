@@ -32,8 +32,9 @@ pub use check::{ValidWorkflow, WatchedFolder, check, check_scan, possible_jobs, 
 pub use definition::links::Wait;
 pub use definition::{Expectation, FileHistory, Hook, Need, Step, StepKind, Workflow};
 pub use driver::Driver;
+pub use files::inbox::inbox_task;
 pub use files::own_files::own_files;
-pub use files::read_files::read_files;
+pub use files::read_files::{is_removed_later, read_files};
 pub use links::period_alerts::PeriodAlerts;
 pub use links::waits::describe as describe_wait;
 pub use run::at_most_once::remaining_at_most_once_steps;

@@ -1,6 +1,7 @@
 //! One run of a workflow: the [`state`] of its steps, the `rules` that start them, and the `work` that each one becomes.
 
 pub mod children;
+pub mod holders;
 pub mod locks;
 pub mod marks;
 pub mod receipts;
@@ -21,6 +22,7 @@ pub(crate) mod wait_job;
 pub(crate) mod work;
 
 mod artifacts;
+mod filed;
 mod long_numbers;
 mod masked;
 mod merges;

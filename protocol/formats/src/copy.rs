@@ -1,5 +1,6 @@
 //! The payload of a copy job.
 
+pub(crate) mod added;
 pub(crate) mod fields;
 pub(crate) mod options;
 pub(crate) mod table;

@@ -4,16 +4,18 @@ use crate::description::{Type, types};
 use crate::record;
 use crate::written::syntax::{choice, count, custom, flag, identifier, number, parsed, word};
 use crate::written::{Input, Parsed, Record, Templated};
-use FileType::{Csv, Ndjson, Parquet, Xlsx};
+use FileType::{Csv, Json, Ndjson, Parquet, Xlsx};
 
 const READ_CSV: &str = "csv";
+const READ_JSON: &str = "json";
 const READ_NDJSON: &str = "ndjson";
 const READ_PARQUET: &str = "parquet";
 const READ_XLSX: &str = "xlsx";
 const WRITE_CSV: &str = "csv export";
 const WRITE_OTHER: &str = "other export";
 
-const TYPES: [(&str, FileType); 4] = [("csv", Csv), ("ndjson", Ndjson), ("parquet", Parquet), ("xlsx", Xlsx)];
+const TYPES: [(&str, FileType); 5] =
+    [("csv", Csv), ("json", Json), ("ndjson", Ndjson), ("parquet", Parquet), ("xlsx", Xlsx)];
 
 record! {
     /// The field `format`, as it is written. A plain word is short for its `type`.
@@ -27,17 +29,21 @@ record! {
         /// The CSV value that represents NULL; an empty field by default.
         null: Templated<String> = custom(types::verbatim(), Input::text).or(String::new()).only_for(&[READ_CSV, WRITE_CSV]),
         /// The encoding of text files that have no byte order mark, such as `windows-1252`; UTF-8 by default.
-        encoding: Templated<String> = word("-_").only_for(&[READ_CSV, READ_NDJSON]),
+        encoding: Templated<String> = word("-_").only_for(&[READ_CSV, READ_JSON, READ_NDJSON]),
         /// The decimal separator in CSV files; `.` by default.
         decimal: Templated<char> = choice(&[(".", '.'), (",", ',')]).or('.').only_for(&[READ_CSV]),
         /// The date format, such as `%d.%m.%Y`; ISO 8601 by default.
-        date: Templated<String> = parsed(types::text(), date).only_for(&[READ_CSV, READ_NDJSON, READ_XLSX]),
+        date: Templated<String> = parsed(types::text(), date).only_for(&[READ_CSV, READ_JSON, READ_NDJSON, READ_XLSX]),
         /// The number of lines to skip before the header.
         skip_lines: Templated<u32> = number(0..=10_000).or(0).only_for(&[READ_CSV, READ_XLSX]),
         /// Whether to load rows in which every field is empty. By default, they are skipped with a warning.
         keep_empty_rows: Templated<bool> = flag().only_for(&[READ_CSV, READ_XLSX]),
         /// The worksheet to read. Optional if only one sheet contains data.
         sheet: Templated<String> = identifier().only_for(&[READ_XLSX]),
+        /// The key under which a JSON file has its list of rows, such as `items` or `data.items`.
+        path: Templated<Vec<String>> = parsed(types::text(), keys).or(Vec::new()).only_for(&[READ_JSON]),
+        /// Ignores JSON keys for which the table has no column. By default, they fail the load.
+        ignore_unknown: Templated<bool> = flag().only_for(&[READ_JSON, READ_NDJSON]),
         /// The maximum number of rows per file.
         rows_per_file: Templated<u32> = count(1).only_for(&[WRITE_CSV, WRITE_OTHER]),
         /// The compression format.
@@ -53,9 +59,16 @@ record! {
 }
 
 impl FormatFields {
+    /// Returns whether the previous release would reject this format for a source with this path.
+    pub(crate) fn is_newer(&self, path: &str) -> bool {
+        let named = if self.json().is_string() { self.as_str() } else { self.r#type.as_str() };
+        let is_json = named.map_or_else(|| FileType::of(path) == Some(Json), |name| name == Json.name());
+        is_json || self.ignore_unknown.is_given()
+    }
+
     /// Describes the format of the files that a copy writes, or reads.
     pub(crate) fn describe_for(writes: bool) -> Type {
-        let kinds = || TYPES.into_iter().filter(|(_, kind)| !writes || *kind != Xlsx);
+        let kinds = || TYPES.into_iter().filter(|(_, kind)| !writes || !matches!(kind, Json | Xlsx));
         let words = types::choice(&kinds().map(|(word, _)| word).collect::<Vec<_>>());
 
         let mut fields = Self::visible_fields();
@@ -70,6 +83,7 @@ fn variant(kind: FileType, writes: bool) -> &'static str {
         (Csv, true) => WRITE_CSV,
         (_, true) => WRITE_OTHER,
         (Csv, false) => READ_CSV,
+        (Json, false) => READ_JSON,
         (Ndjson, false) => READ_NDJSON,
         (Parquet, false) => READ_PARQUET,
         (Xlsx, false) => READ_XLSX,
@@ -103,6 +117,10 @@ pub struct Format {
     pub keep_empty_rows: bool,
     /// The name of the sheet of a workbook. Without it, only one sheet may have values.
     pub sheet: Option<String>,
+    /// The keys that lead to the rows of a JSON file.
+    pub path: Vec<String>,
+    /// Whether JSON keys without a column are left out.
+    pub ignores_unknown: bool,
 }
 
 /// The field `format.type`.
@@ -110,6 +128,8 @@ pub struct Format {
 pub enum FileType {
     /// Fields with a delimiter, as in RFC 4180.
     Csv,
+    /// A JSON array of objects, which can only be loaded.
+    Json,
     /// One JSON object in each line.
     Ndjson,
     /// Apache Parquet.
@@ -153,7 +173,7 @@ pub(crate) fn names_file(path: &str) -> Result<bool, String> {
     if ["zip", "bz2", "xz", "7z", "tar", "xls", "xlsx", "ods", "xml", "avro", "orc"].contains(&&*extension) {
         return Err(format!("an export can't write a .{extension} file; use .csv, .csv.gz, .ndjson or .parquet"));
     }
-    let is_text = ["txt", "json", "dat", "tab", "psv"].contains(&&*extension);
+    let is_text = ["txt", "dat", "tab", "psv"].contains(&&*extension);
     Ok(is_text || unpacked(path).1.is_some() || FileType::of(path).is_some())
 }
 
@@ -163,6 +183,7 @@ impl FileType {
     pub fn of(path: &str) -> Option<Self> {
         match extension(path).as_str() {
             "csv" | "tsv" => Some(Self::Csv),
+            "json" => Some(Self::Json),
             "ndjson" | "jsonl" => Some(Self::Ndjson),
             "parquet" => Some(Self::Parquet),
             "xlsx" => Some(Self::Xlsx),
@@ -175,6 +196,7 @@ impl FileType {
     pub fn name(self) -> &'static str {
         match self {
             Self::Csv => "csv",
+            Self::Json => "json",
             Self::Ndjson => "ndjson",
             Self::Parquet => "parquet",
             Self::Xlsx => "xlsx",
@@ -190,6 +212,9 @@ impl Format {
         let kind = named.or_else(|| FileType::of(path)).ok_or_else(|| fields.invalid(unknown_type(path, writes)))?;
         if kind == Xlsx {
             check_workbook(fields, writes)?;
+        }
+        if kind == Json && writes {
+            return Err(fields.invalid("an export writes one JSON object per line; set `format` to ndjson"));
         }
         if !is_word {
             fields.check_names_for(variant(kind, writes))?;
@@ -215,6 +240,8 @@ impl Format {
             skip_lines: fields.skip_lines.get()?,
             keep_empty_rows: fields.keep_empty_rows.get()?,
             sheet: fields.sheet.optional()?,
+            path: fields.path.get()?,
+            ignores_unknown: fields.ignore_unknown.get()?,
         })
     }
 
@@ -233,6 +260,8 @@ impl Format {
             skip_lines: 0,
             keep_empty_rows: true,
             sheet: None,
+            path: Vec::new(),
+            ignores_unknown: false,
         }
     }
 
@@ -252,7 +281,7 @@ fn unknown_type(path: &str, writes: bool) -> String {
     if ["xls", "xlsb", "ods"].contains(&&*extension) {
         return format!("a load can't read a .{extension} file; save it as .xlsx");
     }
-    let types = if writes { "csv, ndjson or parquet" } else { "csv, ndjson, parquet or xlsx" };
+    let types = if writes { "csv, ndjson or parquet" } else { "csv, json, ndjson, parquet or xlsx" };
     format!("the file type can't be determined from the path; set `format` to {types}")
 }
 
@@ -301,6 +330,14 @@ fn date(pattern: &str) -> Result<String, String> {
         Ok(date) if date == sample.date() => Ok(pattern.to_owned()),
         _ => Err("the date format must include the year, month and day, like %d.%m.%Y".to_owned()),
     }
+}
+
+fn keys(path: &str) -> Result<Vec<String>, String> {
+    let keys: Vec<String> = path.split('.').map(str::to_owned).collect();
+    if keys.iter().any(|key| key.is_empty() || key == "$" || key.contains('[')) {
+        return Err("the path must consist of keys that are separated by dots, like data.items".to_owned());
+    }
+    Ok(keys)
 }
 
 fn delimiter(text: &str) -> Result<u8, String> {

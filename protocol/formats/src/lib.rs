@@ -27,6 +27,7 @@ mod message;
 mod noop;
 mod path;
 mod payload;
+mod reading;
 mod receipt;
 mod request;
 mod scan;
@@ -48,6 +49,7 @@ pub use complete::{OwnFiles, QUIET_MS};
 pub use connection::database::{Database, DatabaseServer, SERVER_ZONE};
 pub use connection::fields::{ConnectionFields, Tls};
 pub use connection::{Azure, Connection, Http, KeyId, S3, Secret, Service, ServicePrincipal, Sftp};
+pub use copy::added::Added;
 pub use copy::fields::{CopyFields, EndFields, SourceFields, TargetFields};
 pub use copy::options::{DeleteMax, Deleted, Existing, Layout, Mode, SkipReason, Verify};
 pub use copy::table::{DELETED_AT, Direction, Export, Load, Relation, TableCopy};
@@ -61,13 +63,16 @@ pub use message::{MessageFields, MessagePayload};
 pub use noop::NoopPayload;
 pub use path::check_name;
 pub use payload::{Payload, PayloadFields, pin_window};
+pub use reading::{
+    CopyReading, FilingTask, InboxDelivery, InboxTask, KnownFile, ListReading, READING_VARIABLE, Readings,
+};
 pub use receipt::{ReceiptCheck, SQL_RECEIPT_DAYS};
 pub use request::{Body, FORM, HttpPayload, RequestFields, ResultForm, parse_url};
 pub use scan::{NewFile, QUIET_MS_MAX, ScanFields, ScanResult, ScanSpec};
 pub use sql::{Expect, ResultRow, SqlFields, SqlResult, SqlSpec, SqlTask};
 pub use task::{
-    CopyTask, FarEnd, FilesTask, JOURNAL_DEVICE_VARIABLE, LastSeen, SEEN_VARIABLE, SOCKET_VARIABLE, ScanTask, Secrets,
-    Task, TestTask, WaitTask,
+    CopyTask, FarEnd, FilesTask, JOURNAL_DEVICE_VARIABLE, SEEN_VARIABLE, SOCKET_VARIABLE, ScanTask, Secrets, Task,
+    TestTask, WaitTask,
 };
 pub use unconsumed::{Batch, Leftover, ambiguous_loss};
 pub use wait::{PathFields, PathPattern, PollingFields, WaitFields, WaitSpec};

@@ -8,6 +8,7 @@ use crate::written::syntax::{flattened, name, parsed};
 use crate::written::{Invalid, Parsed, Record, Templated};
 use crate::{path, record};
 use relais_protocol::time::{UnixMs, parse_duration_ms};
+use relais_protocol::workflows::watch::FileVersion;
 use serde::{Deserialize, Serialize};
 
 /// The longest time for which a file must stay unchanged.
@@ -113,4 +114,7 @@ pub struct NewFile {
     pub path: String,
     /// The hash of its path, size and version, in hex. As a line after the list of taken files, it adds the file to that list.
     pub hash: String,
+    /// The version in the form that a later step can compare with the file.
+    #[serde(default)]
+    pub version: FileVersion,
 }

@@ -3,6 +3,7 @@
 use crate::artifacts::ArtifactTask;
 use crate::complete::OwnFiles;
 use crate::cursor::{Commit, CursorTask};
+use crate::reading::{InboxTask, Readings};
 use crate::receipt::ReceiptCheck;
 use crate::sql::SqlTask;
 use relais_protocol::ids::NodeId;
@@ -107,6 +108,8 @@ pub struct CopyTask {
     pub schedule: Option<String>,
     /// The run of a schedule that the job belongs to.
     pub run: Option<Run>,
+    /// Identifies the schedule, or the step and its item, across runs and edits.
+    pub work: Option<String>,
     /// The cursor of an incremental copy.
     pub cursor: Option<Box<CursorTask>>,
     /// For a step: the files of its source that belong to its run.
@@ -114,6 +117,15 @@ pub struct CopyTask {
     /// For a load: whether the incremental copies before it in its run found no new data.
     #[serde(default)]
     pub expects_no_rows: bool,
+    /// For a move: what earlier steps saw of its source.
+    #[serde(default)]
+    pub readings: Box<Readings>,
+    /// Whether a later step moves or deletes the source's files, and so needs to know which versions this copy read.
+    #[serde(default)]
+    pub records_reading: bool,
+    /// The copy's part in processing a file from an inbox.
+    #[serde(default)]
+    pub inbox: Box<InboxTask>,
 }
 
 impl CopyTask {
@@ -179,17 +191,8 @@ pub struct FilesTask {
     pub store: TestTask,
     /// Ages count from this time.
     pub submitted_at: UnixMs,
-    /// The files that earlier steps have listed or read, by path. They are deleted only if they are still the same.
-    pub seen: BTreeMap<String, LastSeen>,
-}
-
-/// The state in which a run knows a file.
-#[derive(Clone, Serialize, Deserialize)]
-pub enum LastSeen {
-    /// A list had it with this version.
-    Version(String),
-    /// A copy of it has ended at this time.
-    ReadAt(UnixMs),
+    /// For a delete: what earlier steps saw of these files.
+    pub readings: Readings,
 }
 
 /// One look for a file.

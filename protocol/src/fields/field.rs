@@ -359,4 +359,8 @@ fields! {
     pub Unreserved(()) as unreserved, since ClosedAccess, of [Requires];
     /// Of a node: the id of the token that admitted it.
     pub JoinToken(u64) as join_token, since ClosedAccess, of [NodeRow];
+    /// Of a run that a file trigger started: the version of that file.
+    pub TriggerFile(watch::FileVersion) as trigger_file, since FileVersions, of [Trigger JobSpec];
+    /// Of a step: the node that holds most of the large artifacts that it receives.
+    pub PreferredNode(NodeId) as preferred_node, since NodeArtifacts, of [JobSpec];
 }

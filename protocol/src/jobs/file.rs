@@ -92,7 +92,7 @@ pub struct JobFile {
 }
 
 impl JobFile {
-    /// The flag in `mode` of a kept file whose content is in a store, and not in the ledger. No client can set it.
+    /// The flag in `mode` of a kept file whose content is too large for the ledger. No client can set it.
     pub const OUTSIDE: u32 = 0o10_000;
     /// The flag of a kept folder without files.
     pub const FOLDER: u32 = 0o40_000;
@@ -101,6 +101,11 @@ impl JobFile {
     pub const SEARCHED: u32 = 0o100_000;
     /// The flag of a kept file in which that search found a secret.
     pub const HAS_SECRET: u32 = 0o200_000;
+
+    /// The flag of an [outside](Self::OUTSIDE) file that stays on the node which made it, rather than in a store.
+    pub const ON_NODE: u32 = 0o400_000;
+    /// The flags that say where the content is.
+    pub const LOCATION: u32 = Self::OUTSIDE | Self::ON_NODE;
 
     /// The path of an entry that stands for a set of files. No file can have it.
     pub const SET_PATH: &str = ".";
@@ -115,6 +120,12 @@ impl JobFile {
     #[must_use]
     pub fn is_outside(&self) -> bool {
         self.mode & Self::OUTSIDE != 0
+    }
+
+    /// See [`Self::ON_NODE`].
+    #[must_use]
+    pub fn is_on_node(&self) -> bool {
+        self.mode & Self::ON_NODE != 0
     }
 
     /// See [`Self::FOLDER`].

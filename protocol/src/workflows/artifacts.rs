@@ -1,6 +1,7 @@
-//! The store of the files that steps keep, if those are too large for the ledger.
+//! Where the files that steps keep are stored, if those are too large for the ledger: in a store, or on the node that made them.
 
-use crate::ids::{Fence, JobId};
+use crate::ids::{Fence, JobId, NodeId};
+use crate::jobs::file::FileHash;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -13,6 +14,54 @@ pub enum StoreUse {
     Read(JobId, Fence),
     /// It deletes the files of a run that is gone.
     CleanUp,
+}
+
+/// A copy of a large artifact on a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct HeldArtifact {
+    /// The hash of its content.
+    pub file: FileHash,
+    /// The node that made it.
+    pub node: NodeId,
+    /// The run that made it.
+    pub run: JobId,
+}
+
+/// A call about the artifacts that nodes hold.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ArtifactCall {
+    /// Asks for a piece of a file, by its number. A voter passes the call on to the holder. The reply is `FilePiece`.
+    Piece(HeldArtifact, u32),
+    /// Asks the dispatcher where the files of an attempt are.
+    Locate(JobId, Fence, Vec<FileHash>),
+    /// Tells the dispatcher that an attempt can't get these files.
+    Lost(JobId, Fence, Vec<FileHash>),
+    /// Asks the dispatcher which of these runs still need their files.
+    Needs(Vec<JobId>),
+}
+
+/// The answer to an [`ArtifactCall`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ArtifactAnswer {
+    /// To `Locate`.
+    Holders(Vec<HeldArtifact>),
+    /// To `Lost`: the steps that made the files run again, and the attempt is stopped.
+    Repeating,
+    /// To `Lost`: why those steps can't run again, and what to do instead.
+    Irreplaceable(String),
+    /// To `Needs`: one for each run.
+    Needs(Vec<ArtifactNeed>),
+}
+
+/// Whether a run needs its large artifacts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ArtifactNeed {
+    /// The run hasn't ended.
+    InUse,
+    /// A retry or a trial may use them. They give way to the files of a run that is in progress.
+    Useful,
+    /// The run succeeded or was deleted.
+    Obsolete,
 }
 
 /// The folder in which runs keep the files that are too large for the ledger.

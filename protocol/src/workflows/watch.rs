@@ -17,3 +17,12 @@ pub struct Watch {
     /// The parameter that gets the path of the file.
     pub param: String,
 }
+
+/// One version of a file, as a scan found it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct FileVersion {
+    /// A short hash of its size and its modification time.
+    pub hash: String,
+    /// Its size in bytes.
+    pub size: u64,
+}

@@ -36,7 +36,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
          instance healthy_at basis healthy_for proven marks mark sql links started_by wait_for timeout timed_out descendants \
          latest share debounce continued_by receipts distinct_items needs_every_node left_out_nodes ephemeral_nodes \
          remaining_nodes last_success_time turn_since trial in_trial granted_links unique_in_queue due_for late_steps \
-         held_for_peer followed needs_staying_node secrets",
+         held_for_peer followed needs_staying_node secrets trigger_file preferred_node",
     ),
     ("NodeFacts", "units images unhealthy unfit starts_exclusive_work stop_timeout"),
     (
@@ -55,7 +55,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
         "alert every start_deadline random_delay skip_dates array project watch service healthy_for move_skipped",
     ),
     ("ScheduleRow", "set_at deploys"),
-    ("ScheduleTriggered", "time params key backfill"),
+    ("ScheduleTriggered", "time params key backfill trigger_file"),
     ("SettingRow", "set_at"),
     (
         "StartOrder",

@@ -13,6 +13,8 @@ mod kept_files;
 mod kept_secrets;
 mod memory;
 mod messages;
+mod node_artifacts;
+mod read_files;
 mod runs;
 mod safe_defaults;
 mod scripts;

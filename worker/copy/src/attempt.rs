@@ -3,11 +3,12 @@
 use crate::checkpoint::Checkpoint;
 use crate::ends::Ends;
 use crate::error::{Error, Kind, Result};
+use crate::filing::{self, Filing};
 use crate::host;
 use crate::job::Job;
 use crate::report::Report;
 use crate::transfer::{Buffers, Transfer};
-use relais_formats::{CopySpec, CopyTask, End, Existing, Mode};
+use relais_formats::{CopySpec, CopyTask, End, Existing, FilingTask, Mode};
 use std::cell::RefCell;
 use std::path::Path;
 use std::time::Duration;
@@ -53,7 +54,14 @@ async fn copy(task: CopyTask, spec: CopySpec) -> Result<()> {
         return Box::pin(crate::tables::run(&task, &spec, table, cancel)).await;
     }
     let checkpoint = Checkpoint::load();
-    let ends = Ends::open(&task, &spec, checkpoint.resumes()).await?;
+    let mut ends = Ends::open(&task, &spec, checkpoint.resumes()).await?;
+    if let Some(filing) = &task.inbox.filing {
+        match filing::plan(filing, &ends).await? {
+            Filing::MoveTo(path) => ends.target_path = path,
+            Filing::Filed(path) => return write_result(&Report::default(), &task, &spec, Some(&path)),
+            Filing::Gone => return write_result(&Report::default(), &task, &spec, None),
+        }
+    }
     let (checkpoint, report) = (&RefCell::new(checkpoint), &RefCell::new(Report::default()));
     let transfer = Transfer {
         source: &*ends.source,
@@ -61,12 +69,12 @@ async fn copy(task: CopyTask, spec: CopySpec) -> Result<()> {
         target: &*ends.target,
         writing: &ends.writing,
         verify: spec.verify,
-        follows_growing_files: spec.mode != Mode::Move,
+        follows_growing_files: spec.mode != Mode::Move && !task.records_reading,
         buffers: &Buffers::within(spec.memory()),
         report,
         checkpoint,
     };
-    let job = Job::new(&task, &spec, &ends, transfer);
+    let job = Job::new(&task, &spec, &ends, transfer)?;
     let tell = || {
         checkpoint.borrow_mut().save();
         report.borrow_mut().show_progress(ends.meter.passed());
@@ -93,5 +101,15 @@ async fn copy(task: CopyTask, spec: CopySpec) -> Result<()> {
     let is_durable = result.is_ok() || (task.seen.is_some() && ends.target.flush().await.is_ok());
     let saved = if is_durable { job.save_seen(result.is_ok()) } else { Ok(()) };
     tell();
-    result.and(saved).and(host::write(host::RESULT, &report.borrow().result(&task, &spec)).map_err(Error::scratch))
+    let new_path = (report.borrow().files.deleted > 0).then_some(ends.target_path.as_str());
+    result.and(saved).and(write_result(&report.borrow(), &task, &spec, new_path))
+}
+
+/// `new_path` is where the step that files a run's file has left it.
+fn write_result(report: &Report, task: &CopyTask, spec: &CopySpec, new_path: Option<&str>) -> Result<()> {
+    let mut result = report.result(task, spec);
+    if task.inbox.filing.is_some() {
+        result[FilingTask::PATH] = new_path.into();
+    }
+    host::write(host::RESULT, &result).map_err(Error::scratch)
 }

@@ -10,7 +10,7 @@ use crate::store::http::Site;
 use crate::store::local::Local;
 use crate::store::s3::Bucket;
 use crate::store::sftp::Remote;
-use crate::store::{Opened, Settings, Source, Store, as_folder, short_hash, split};
+use crate::store::{Entry, Opened, Settings, Source, Store, as_folder, short_hash, split};
 use crate::throttle::Throttle;
 use percent_encoding::percent_decode_str;
 use relais_copy_tables::Login;
@@ -37,6 +37,8 @@ pub(crate) struct Ends {
     pub(crate) writing: Arc<Throttle>,
     /// The one of the two throttles that shows the progress best.
     pub(crate) meter: Arc<Throttle>,
+    /// The files that a merge joins.
+    pub(crate) merged_files: Vec<Entry>,
 }
 
 /// An end before it is opened.
@@ -142,6 +144,7 @@ impl Ends {
             _ => split(&from.path).1.to_owned(),
         };
         let target = target.expect("a web server was refused as the target");
+        let mut merged_files = Vec::new();
         if spec.layout == Layout::Merge {
             let (folder, merged) = (as_folder(&from.path), target.address() + &to.path);
             if let Some(store) = source_store.take()
@@ -152,7 +155,9 @@ impl Ends {
                 ));
             }
             let merging = Merged::of(source, &folder, &spec.filter, spec.filter.window(task));
-            source = Arc::new(merging.await.map_err(Error::of_source)?);
+            let mut merged = merging.await.map_err(Error::of_source)?;
+            merged_files = std::mem::take(&mut merged.listed);
+            source = Arc::new(merged);
         }
         Ok(Self {
             source,
@@ -164,6 +169,7 @@ impl Ends {
             target_path: to.path,
             writing,
             meter,
+            merged_files,
         })
     }
 }

@@ -2,18 +2,18 @@
 
 use crate::error::{Error, Kind, Result, if_present};
 use crate::matches::{RESULT_PATHS_BYTES_MAX, Search};
+use crate::reading::ReadFiles;
 use crate::report::printable;
 use crate::seen::hash;
 use crate::store::{Entry, Source, Store};
 use crate::{ends, host};
 use futures::{StreamExt, TryStreamExt, stream};
-use relais_formats::{Connection, FileAction, FilesSpec, FilesTask, LastSeen, Payload};
+use relais_formats::{Connection, FileAction, FilesSpec, FilesTask, Payload};
 use serde_json::json;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::HashSet;
 use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
-use xxhash_rust::xxh3::xxh3_64;
 
 /// The paths of the files to delete are held in memory.
 const DELETED_PATHS_BYTES_MAX: usize = 16 << 20;
@@ -48,14 +48,14 @@ async fn act(spec: &FilesSpec, task: FilesTask) -> Result<()> {
         drop_changing(&mut files, &search, &*source, spec.quiet_ms).await?;
     }
     files.sort_unstable_by(|one, other| one.name.cmp(&other.name));
-    let replaced = drop_replaced(&mut files, &task.seen);
+    let replaced = drop_unread(&mut files, &ReadFiles::of(&task.readings)?);
 
     let mut result = json!({"count": files.len(), "size": files.iter().map(|file| file.size).sum::<u64>()});
     match spec.action {
         FileAction::List => {
             files.iter().for_each(|file| tell(&file.name));
             result["files"] = files.iter().map(|file| file.name.as_str()).collect();
-            result["versions"] = files.iter().map(version).collect();
+            result["versions"] = files.iter().map(Entry::version).collect();
         }
         FileAction::Delete => {
             let store = store.ok_or_else(|| Kind::Fatal.because("this connection is read-only"))?;
@@ -96,25 +96,13 @@ async fn drop_changing(files: &mut Vec<Entry>, search: &Search<'_>, source: &dyn
     Ok(())
 }
 
-/// Some stores tell the tag and the fraction of a second differently in a listing than for a single file.
-fn version(file: &Entry) -> String {
-    let seconds = file.modified.map_or(0, |time| time.0 / 1_000);
-    format!("{:08x}", xxh3_64(format!("{} {seconds}", file.size).as_bytes()) >> 32)
-}
-
-/// Leaves out the files whose present content the run has not seen, and returns their number.
-fn drop_replaced(files: &mut Vec<Entry>, seen: &BTreeMap<String, LastSeen>) -> usize {
-    let is_replaced = |file: &mut Entry| match seen.get(&file.name) {
-        Some(LastSeen::Version(listed)) => *listed != version(file),
-        Some(LastSeen::ReadAt(time)) => file.modified > Some(time.plus(CLOCK_MARGIN_MS)),
-        None => false,
-    };
-
-    let replaced: Vec<Entry> = files.extract_if(.., is_replaced).collect();
-    for file in &replaced {
-        tell(&format!("warning: {} was not deleted because it changed after this run listed or read it", file.name));
+/// Leaves out the versions that the run didn't read, and returns their number.
+fn drop_unread(files: &mut Vec<Entry>, read: &ReadFiles<'_>) -> usize {
+    let unread: Vec<Entry> = files.extract_if(.., |file| read.has_missed(file)).collect();
+    for file in &unread {
+        tell(&format!("warning: {} was not deleted because this run didn't read its current version", file.name));
     }
-    replaced.len()
+    unread.len()
 }
 
 async fn delete(store: &dyn Store, files: &[Entry]) -> Result<()> {

@@ -6,6 +6,7 @@ use crate::error::{Error, Kind, Result, if_present};
 use crate::host;
 use crate::overlap::Probe;
 use crate::plan::{Pair, Plan};
+use crate::reading::{ReadFiles, Recorder, UNREAD, require_version};
 use crate::report::{Action, Outcome, Stage};
 use crate::seen::{FULL, Seen};
 use crate::store::{Entry, Proof, Type, as_folder};
@@ -14,6 +15,7 @@ use crate::transfer::Transfer;
 use futures::{StreamExt, TryStreamExt, stream};
 use relais_formats::{CopySpec, CopyTask, Existing, Layout, Mode, Moment, OwnFiles, SEEN_VARIABLE, Verify, check_name};
 use relais_planted::is_planted;
+use relais_protocol::time::UnixMs;
 use std::cell::{Cell, RefCell};
 use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::xxh3_64;
@@ -31,11 +33,13 @@ pub(crate) struct Job<'a> {
     listed_at: Cell<Instant>,
     /// It is there once all files are listed, if the schedule remembers them.
     seen: RefCell<Option<Seen>>,
+    read_earlier: ReadFiles<'a>,
+    recorder: Recorder,
 }
 
 impl<'a> Job<'a> {
-    pub(crate) fn new(task: &'a CopyTask, spec: &'a CopySpec, ends: &'a Ends, transfer: Transfer<'a>) -> Self {
-        Self {
+    pub(crate) fn new(task: &'a CopyTask, spec: &'a CopySpec, ends: &'a Ends, transfer: Transfer<'a>) -> Result<Self> {
+        Ok(Self {
             task,
             spec,
             ends,
@@ -44,7 +48,9 @@ impl<'a> Job<'a> {
             first_failure: RefCell::new(None),
             listed_at: Cell::new(Instant::now()),
             seen: RefCell::new(None),
-        }
+            read_earlier: ReadFiles::of(&task.readings)?,
+            recorder: Recorder::of(task),
+        })
     }
 
     pub(crate) fn writes(&self) -> bool {
@@ -73,12 +79,18 @@ impl<'a> Job<'a> {
             self.each(&plan, |_, pair| self.handle_extra(&plan, &survey, pair)).await?;
         }
         match report.borrow().files.different {
-            0 => Ok(()),
+            0 => self.save_reading(),
             different => Err(Kind::Fatal.because(format!(
                 "{different} of {} files differ or are missing at the destination; see the job's output for the list",
                 survey.own_files
             ))),
         }
+    }
+
+    fn save_reading(&self) -> Result<()> {
+        self.ends.merged_files.iter().for_each(|file| self.recorder.add(file));
+        let goes_by_time = self.seen.borrow().is_none();
+        self.recorder.save(if goes_by_time { self.spec.filter.window(self.task).start } else { UnixMs(0) })
     }
 
     /// Tells the node which files the schedule has taken now. An attempt that has failed may have taken some, too.
@@ -102,7 +114,13 @@ impl<'a> Job<'a> {
         self.listed_at.set(Instant::now());
         if let Some(mut seen) = Seen::of(self.task, self.spec)? {
             for pair in plan.pairs()? {
-                pair?.source.iter().for_each(|file| seen.keep_if_taken(file));
+                if let Some(file) = pair?.source {
+                    seen.keep_if_taken(&file);
+                    // An earlier run may have copied the file, and then failed before it could move it.
+                    if seen.was_taken(&file) {
+                        self.recorder.add(&file);
+                    }
+                }
                 tokio::task::consume_budget().await;
             }
             self.seen.replace(Some(seen));
@@ -180,11 +198,10 @@ impl<'a> Job<'a> {
         };
         let is_done = outcome.error.is_none() && outcome.action != Action::Different;
         // A file that was skipped for a problem is due again in the next run.
-        if is_done
-            && outcome.reason != Some(CHANGING)
-            && let Some(seen) = &mut *self.seen.borrow_mut()
-        {
-            seen.add(&file);
+        if is_done && !matches!(outcome.reason, Some(CHANGING | UNREAD)) {
+            require_version(self.task, &file)?;
+            self.recorder.add(&file);
+            self.seen.borrow_mut().iter_mut().for_each(|seen| seen.add(&file));
         }
         if outcome.action == Action::Copied {
             self.transfer.report.borrow_mut().note_time(file.modified);
@@ -238,7 +255,13 @@ impl<'a> Job<'a> {
         if pair.target.is_some() && self.spec.existing == Existing::Skip {
             return Ok(Action::Skipped.because("exists", source.size));
         }
-        if self.spec.mode == Mode::Move && self.writes() && self.is_being_written(source).await? {
+        require_version(self.task, source)?;
+        if self.read_earlier.has_missed(source) {
+            let warning = "files that arrived or changed after this run read them were left for the next run";
+            self.transfer.report.borrow_mut().warnings.insert(warning);
+            return Ok(Action::Skipped.because(UNREAD, source.size));
+        }
+        if self.needs_complete_files() && self.is_being_written(source).await? {
             if !plan.is_of_folder() {
                 return Err(Error::changed());
             }
@@ -257,6 +280,10 @@ impl<'a> Job<'a> {
             _ if self.spec.dry_run => Action::Copied.of(file.size),
             _ => {
                 let copied = Box::pin(self.transfer.copy(file, &name)).await;
+                // An object can be replaced during its transfer, which then starts again with the new version.
+                if self.read_earlier.has_missed(file) {
+                    return Err(Error::changed());
+                }
                 if self.spec.mode == Mode::Move && is_planted("delete-before-verify") {
                     self.delete_source(file).await?;
                 }
@@ -270,7 +297,13 @@ impl<'a> Job<'a> {
         Ok(outcome)
     }
 
-    /// A file that is deleted while a program has it open loses all that the program writes afterwards.
+    /// Half a file does harm if the source is deleted afterwards, or if each version is delivered once. Any other copy only mirrors
+    /// what is there, and the next one corrects it.
+    fn needs_complete_files(&self) -> bool {
+        let takes_deliveries = self.spec.mode == Mode::Move || self.spec.remembers_files() || self.task.records_reading;
+        takes_deliveries && self.writes() && self.spec.layout != Layout::Merge
+    }
+
     async fn is_being_written(&self, file: &Entry) -> Result<bool> {
         let listed_at = self.listed_at.get();
         let young_since = host::now().0.saturating_sub(COMPLETE_AGE_MS + listed_at.elapsed().as_millis() as u64);

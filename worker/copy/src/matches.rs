@@ -1,7 +1,7 @@
 //! Finds the files of a store that a path names. The path can have wildcards.
 
 use crate::error::{Kind, Result};
-use crate::store::{Entry, Source, Type, Visitor, split};
+use crate::store::{Entry, Source, Type, Visitor, is_export_marker, split};
 use relais_formats::PathPattern;
 use relais_protocol::time::UnixMs;
 use serde_json::json;
@@ -68,7 +68,7 @@ impl Visitor for Matches<'_> {
         let (_, name) = split(&entry.name);
         let is_of_running_copy = name.contains(".relais-") && name.ends_with(".partial");
         let is_wanted = self.pattern.takes(&entry.name) && self.search.is_in_window(&entry);
-        if entry.kind != Type::File || is_of_running_copy || !is_wanted {
+        if entry.kind != Type::File || is_of_running_copy || is_export_marker(name) || !is_wanted {
             return Ok(());
         }
 

@@ -20,6 +20,8 @@ pub(crate) struct Merged {
     /// Each file with the place where it begins.
     files: Vec<(u64, Entry)>,
     whole: Entry,
+    /// The files as they were listed. A server may list another size than the real one.
+    pub(crate) listed: Vec<Entry>,
 }
 
 struct Found<'a> {
@@ -68,14 +70,14 @@ impl Merged {
         found.files.sort_by(|one, other| one.name.cmp(&other.name));
         found.files.dedup_by(|one, other| one.name == other.name);
         let (mut whole, mut files) = (Entry::default(), Vec::new());
-        for file in found.files {
-            let file = source.measured(&file).await?;
+        for file in &found.files {
+            let file = source.measured(file).await?;
             whole.tag = short_hash(&(file.stamp() + &whole.tag));
             whole.modified = whole.modified.max(file.modified);
             whole.size += file.size;
             files.push((whole.size - file.size, file));
         }
-        Ok(Self { source, files, whole })
+        Ok(Self { source, files, whole, listed: found.files })
     }
 
     async fn piece(&self, index: usize, range: &Range<u64>, throttle: &Arc<Throttle>) -> Result<Bytes> {

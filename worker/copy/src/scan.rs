@@ -4,23 +4,24 @@ use crate::ends;
 use crate::error::{Error, Kind, Result};
 use crate::host;
 use crate::seen::{FILES_MAX, Seen, hash};
-use crate::store::{Entry, Source, Type, Visitor, as_folder, is_marker};
+use crate::store::{Entry, Source, Type, Visitor, as_folder, is_export_marker, is_marker};
 use relais_formats::{Connection, NewFile, Payload, SEEN_VARIABLE, ScanResult, ScanSpec, ScanTask};
 use relais_protocol::time::UnixMs;
+use relais_protocol::workflows::watch::FileVersion;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// So many new files are watched at a time, and their paths may have so many bytes in the result.
 const NEW_FILES_MAX: usize = 200;
-const PATHS_BYTES_MAX: usize = 48 << 10;
+const PATHS_BYTES_MAX: usize = 42 << 10;
 
 struct Scan<'a> {
     spec: &'a ScanSpec,
     folder: String,
     seen: Seen,
     count: usize,
-    /// The paths of the oldest new files, by time and hash.
-    new: BTreeMap<(Option<UnixMs>, u64), String>,
+    /// The oldest new files, by time and hash.
+    new: BTreeMap<(Option<UnixMs>, u64), Entry>,
     has_more: bool,
     /// Whether a new file may still be growing.
     needs_second_look: bool,
@@ -32,7 +33,11 @@ impl Visitor for Scan<'_> {
     }
 
     fn visit(&mut self, entry: Entry) -> Result<()> {
-        let Some(name) = entry.name.strip_prefix(&self.folder).filter(|name| !is_marker(name)) else { return Ok(()) };
+        let Some(name) =
+            entry.name.strip_prefix(&self.folder).filter(|name| !is_marker(name) && !is_export_marker(name))
+        else {
+            return Ok(());
+        };
         if entry.kind == Type::Unreadable && self.enters(&entry.name) {
             return Err(Kind::Fatal
                 .because(format!("no permission to list the directory \"{name:.200}\"; grant access, or exclude it")));
@@ -51,7 +56,7 @@ impl Visitor for Scan<'_> {
         self.seen.keep_if_taken(&entry);
         if !self.seen.was_taken(&entry) {
             self.needs_second_look |= self.spec.is_quiet_explicit || !entry.appears_whole;
-            self.new.insert((entry.modified, hash(&entry)), entry.name);
+            self.new.insert((entry.modified, hash(&entry)), entry);
             self.has_more |= self.new.len() > NEW_FILES_MAX && self.new.pop_last().is_some();
         }
         Ok(())
@@ -88,13 +93,14 @@ pub(crate) async fn run(task: ScanTask) -> Result<()> {
         scan.new.retain(|version, _| later.new.contains_key(version));
     }
     let (mut result, mut bytes) = (ScanResult { files: Vec::new(), has_more: scan.has_more }, 0);
-    for ((_, hash), path) in scan.new {
-        bytes += serde_json::Value::from(&*path).to_string().len();
+    for ((_, hash), file) in scan.new {
+        bytes += serde_json::Value::from(&*file.name).to_string().len();
         if bytes > PATHS_BYTES_MAX {
             result.has_more = true;
             break;
         }
-        result.files.push(NewFile { path, hash: format!("{hash:016x}") });
+        let version = FileVersion { hash: file.version(), size: file.size };
+        result.files.push(NewFile { path: file.name, hash: format!("{hash:016x}"), version });
     }
     host::write_text(SEEN_VARIABLE, &scan.seen.encode(true))
         .and(host::write(host::RESULT, &result))

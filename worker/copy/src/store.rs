@@ -26,6 +26,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The usual size of a part. Files up to this size are written at once.
 pub(crate) const PART: u64 = 8 << 20;
+/// How the name of an export's marker begins.
+pub(crate) const EXPORT_MARKER: &str = ".relais-export-";
 /// The age from which what another job left behind is removed.
 const LEFTOVER_AGE_MS: u64 = 7 * 86_400_000;
 
@@ -58,6 +60,13 @@ pub(crate) struct Entry {
 impl Entry {
     pub(crate) fn is_version_of(&self, other: &Self) -> bool {
         (self.size, &self.tag) == (other.size, &other.tag)
+    }
+
+    /// Tells versions apart across requests. Some stores report the tag and the fraction of a second differently in a listing than
+    /// for a single file, so it covers neither.
+    pub(crate) fn version(&self) -> String {
+        let seconds = self.modified.map_or(0, |time| time.0 / 1_000);
+        format!("{:08x}", xxh3_64(format!("{} {seconds}", self.size).as_bytes()) >> 32)
     }
 
     /// Identifies this version of this file.
@@ -192,6 +201,16 @@ pub(crate) fn short_hash(text: &str) -> String {
 pub(crate) fn is_marker(name: &str) -> bool {
     let name = split(name).1.to_lowercase();
     name.starts_with(".relais-") && name.contains("-probe-") && name.ends_with(".partial")
+}
+
+/// Returns whether a file is the empty one that says which export owns a folder.
+pub(crate) fn is_export_marker(name: &str) -> bool {
+    split(name).1.starts_with(EXPORT_MARKER)
+}
+
+/// Returns whether a load ignores this path below its folder.
+pub(crate) fn is_hidden(name: &str) -> bool {
+    name.split('/').any(|part| part.starts_with(['.', '_']))
 }
 
 /// Splits a path into its folder, with the slash, and its last part.

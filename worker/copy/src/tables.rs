@@ -5,6 +5,7 @@
 
 mod between;
 mod export;
+mod export_owner;
 mod file_batch;
 mod load;
 mod load_files;
@@ -186,6 +187,7 @@ impl Attempt<'_> {
 
     fn load_job(&self, destination: &Login, is_incremental: bool) -> LoadJob {
         LoadJob {
+            now: (host::now().0 / 1_000) as i64,
             stamp: self.stamp_check(destination),
             expects_no_rows: self.task.expects_no_rows,
             receipt: self.task.receipt_key().to_owned(),

@@ -31,7 +31,7 @@ pub use files::clear_work_folder;
 pub use full_disk::DiskSpace;
 pub use health::{HealthyInstance, HealthyInstances};
 pub use isolation::{NotIsolated, check_isolation};
-pub use job_files::FileStore;
+pub use job_files::{FetchError, FileStore, Location};
 pub use users::{JobUsers, UserError};
 
 use super::wait_for_timeout;

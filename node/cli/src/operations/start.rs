@@ -133,6 +133,9 @@ pub(crate) struct Start {
     /// The disk space allowed for job output. Above this limit, the oldest output is deleted [default: a quarter of the disk]
     #[arg(long, value_name = "SIZE")]
     max_output: Option<String>,
+    /// The disk space allowed for large artifacts that have no artifact store [default: a quarter of the disk]
+    #[arg(long, value_name = "SIZE")]
+    max_artifacts: Option<String>,
     /// Also write job output to this file as JSON lines, with secrets masked; use `-` for standard output
     #[arg(long, value_name = "FILE")]
     output_log: Option<String>,
@@ -209,6 +212,7 @@ impl Start {
             min_free: given("--min-free", self.min_free),
             stop_timeout: given("--stop-timeout", self.stop_timeout),
             max_output: given("--max-output", self.max_output),
+            max_artifacts: given("--max-artifacts", self.max_artifacts),
             output_log: given("--output-log", self.output_log),
             insecure_http: switch("--insecure-http", self.insecure_http),
             log_format: given("--log-format", self.log_format),

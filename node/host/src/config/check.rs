@@ -141,6 +141,7 @@ pub(super) fn check(all: Layer, host_name: &str) -> Result<StartConfig, ConfigEr
             STOP_TIMEOUT_DEFAULT_MS
         }),
         max_output: parsed("max_output", all.max_output, max_output)?,
+        max_artifacts: parsed("max_artifacts", all.max_artifacts, size::parse_bytes)?,
         output_log: parsed("output_log", all.output_log, output_log)?,
         insecure_http: switch("insecure_http", all.insecure_http)?,
         log_format: parsed("log_format", all.log_format, log_format)?.unwrap_or_default(),

@@ -22,7 +22,7 @@ pub struct EffectiveSetting {
 pub(super) fn settings(all: &Layer, config: &StartConfig) -> Vec<EffectiveSetting> {
     let derived = |text: &str| format!("({text})");
     let or_derived = |value: Option<String>, text: &str| value.unwrap_or_else(|| derived(text));
-    let settings: [(&str, &Option<RawSetting>, String); 30] = [
+    let settings: [(&str, &Option<RawSetting>, String); 31] = [
         ("name", &all.name, config.name.to_string()),
         ("data_dir", &all.data_dir, config.data_dir.display().to_string()),
         ("http", &all.http, config.http.to_string()),
@@ -66,6 +66,7 @@ pub(super) fn settings(all: &Layer, config: &StartConfig) -> Vec<EffectiveSettin
         ("min_free", &all.min_free, given(&all.min_free).unwrap_or_else(|| format!("{}MiB", config.min_free >> 20))),
         ("stop_timeout", &all.stop_timeout, duration_text(config.stop_timeout_ms)),
         ("max_output", &all.max_output, or_derived(given(&all.max_output), "a quarter of the disk")),
+        ("max_artifacts", &all.max_artifacts, or_derived(given(&all.max_artifacts), "a quarter of the disk")),
         ("output_log", &all.output_log, or_derived(given(&all.output_log), "none")),
         ("insecure_http", &all.insecure_http, config.insecure_http.to_string()),
         ("log_format", &all.log_format, format_name(config.log_format).to_owned()),

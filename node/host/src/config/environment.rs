@@ -47,6 +47,7 @@ pub(super) fn layer(variables: impl IntoIterator<Item = (String, String)>) -> Re
             "RELAIS_MIN_FREE" => layer.min_free = given("RELAIS_MIN_FREE"),
             "RELAIS_STOP_TIMEOUT" => layer.stop_timeout = given("RELAIS_STOP_TIMEOUT"),
             "RELAIS_MAX_OUTPUT" => layer.max_output = given("RELAIS_MAX_OUTPUT"),
+            "RELAIS_MAX_ARTIFACTS" => layer.max_artifacts = given("RELAIS_MAX_ARTIFACTS"),
             "RELAIS_OUTPUT_LOG" => layer.output_log = given("RELAIS_OUTPUT_LOG"),
             "RELAIS_INSECURE_HTTP" => layer.insecure_http = given("RELAIS_INSECURE_HTTP"),
             "RELAIS_LOG_FORMAT" => layer.log_format = given("RELAIS_LOG_FORMAT"),

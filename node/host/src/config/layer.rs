@@ -53,6 +53,7 @@ pub struct Layer {
     pub min_free: Option<RawSetting>,
     pub stop_timeout: Option<RawSetting>,
     pub max_output: Option<RawSetting>,
+    pub max_artifacts: Option<RawSetting>,
     pub output_log: Option<RawSetting>,
     pub insecure_http: Option<RawSetting>,
     pub log_format: Option<RawSetting>,
@@ -103,6 +104,7 @@ impl Layer {
         replace(&mut self.min_free, upper.min_free);
         replace(&mut self.stop_timeout, upper.stop_timeout);
         replace(&mut self.max_output, upper.max_output);
+        replace(&mut self.max_artifacts, upper.max_artifacts);
         replace(&mut self.output_log, upper.output_log);
         replace(&mut self.insecure_http, upper.insecure_http);
         replace(&mut self.log_format, upper.log_format);

@@ -68,6 +68,12 @@ impl Folders {
         self.0.join("file-cache")
     }
 
+    /// Returns the folder for the large artifacts that the node holds.
+    #[must_use]
+    pub fn artifacts(&self) -> PathBuf {
+        self.0.join("artifacts")
+    }
+
     /// Returns the file with results of jobs that are not committed yet.
     #[must_use]
     pub fn unsettled(&self) -> PathBuf {

@@ -14,7 +14,7 @@ use relais_formats::KeepPattern;
 use relais_formats::channel::{Address, Channel};
 use relais_protocol::jobs::file::{JobFile, pieces_of};
 use relais_protocol::jobs::job::ErrorKind;
-use relais_worker::executor::{AttemptResult, Clock, Executor, FileStore, StopSignal, Task, run_in_node};
+use relais_worker::executor::{AttemptResult, Clock, Executor, FetchError, FileStore, StopSignal, Task, run_in_node};
 use relais_worker::http_client::HttpClient;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -142,7 +142,8 @@ impl MessageExecutor {
 
     async fn read_from_store(&self, task: &Task, file: &JobFile) -> Result<Vec<u8>, String> {
         let folder = tempfile::tempdir_in(&task.work_dir).map_err(|error| error.to_string())?;
-        self.files.fetch((task.job, task.fence), vec![file.clone()], folder.path().to_owned()).await?;
+        let fetched = self.files.fetch((task.job, task.fence), vec![file.clone()], folder.path().to_owned()).await;
+        fetched.map_err(|(FetchError::Failed(why) | FetchError::Lost(why))| why)?;
         tokio::fs::read(folder.path().join(&file.path)).await.map_err(|error| error.to_string())
     }
 

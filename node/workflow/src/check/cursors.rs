@@ -4,7 +4,6 @@ use crate::definition::copy_step::{CommitPoint, End, StepCursor, Write};
 use crate::definition::staging::{Load, cleaner_of};
 use crate::definition::{Step, Workflow};
 use crate::expression::template::paths_in;
-use relais_formats::{Answer, CopyFields, Mode};
 use relais_spec::Warning;
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::json::Json;
@@ -110,7 +109,7 @@ pub(super) fn check_hazards(workflow: &Workflow, errors: &mut FieldErrors) {
             CommitPoint::Run | CommitPoint::After(_) => copy.early_commit().or_else(|| copy.doubled_rows()),
         };
         let doubt = if copy.load.copy.may_be_full() { IF_LAST_SUCCESS } else { "" };
-        for detail in of_commit.into_iter().chain(copy.shared_cursor()).chain(copy.moved_files()) {
+        for detail in of_commit.into_iter().chain(copy.shared_cursor()) {
             push(errors, &copy.load.step.pointer("/payload"), &(detail + doubt));
         }
     }
@@ -270,22 +269,6 @@ impl Incremental<'_> {
              deduplicate the rows"
                 .to_owned()
         })
-    }
-
-    fn moved_files(&self) -> Option<String> {
-        let source = &self.load.copy.source;
-        let moves_all = |other: &&Step| {
-            other.copy().is_some_and(|copy| {
-                let CopyFields { from, mode, .. } = &copy.fields;
-                copy.source == *source && mode.is(&Mode::Move) != Answer::No && !from.filter.modified.is_given()
-            })
-        };
-        let is_folder = source.path.ends_with('/') || !source.path.contains('.');
-        let name = &self.later().find(moves_all).filter(|_| is_folder)?.name;
-        Some(format!(
-            "`{name}` would also move files that this step skipped, and files that arrive after this step has run; \
-             move the files first, then read them from their new location"
-        ))
     }
 
     /// Files are known by their paths, so only one mark or one list for several targets is a trap.

@@ -1,7 +1,8 @@
 //! Checks whether a file that has started a run can start a second one: because a step puts it into the watched folder again, or
 //! because the workflow now watches other files. A scan knows a file by its path below the root of the connection.
 
-use super::watch::{as_folder, reads_param};
+use super::watch::reads_param;
+use crate::definition::inbox::as_folder;
 use crate::definition::{Step, StepKind, Workflow, scan_of};
 use crate::expression::template::{Place, Text};
 use crate::expression::{Fuel, Scope};

@@ -3,6 +3,7 @@
 use super::fields::{check_fields, only};
 use super::truth::Variable;
 use crate::definition::description;
+use crate::definition::inbox::{Filing, as_folder};
 use crate::definition::params::{self, Param};
 use crate::definition::{Expectation, Step, Workflow};
 use crate::expression::template::Template;
@@ -42,6 +43,22 @@ pub(super) fn check(
     let params = check_params(&param, &given.get("params"), &workflow.params, errors).to_string();
     if given.given("recursive").is_some_and(|value| value.as_bool().is_none()) {
         push(errors, "/on/files/recursive", "must be true or false");
+    }
+    for filing in Filing::ALL {
+        let Some(target) = given.given(filing.field()) else { continue };
+        if target.as_str().is_none_or(|path| as_folder(&path).is_empty()) {
+            push(
+                errors,
+                &filing.pointer(),
+                &format!("must be a directory in the connection, like {}/", filing.field()),
+            );
+        } else if workflow.steps.iter().any(|step| step.name == filing.step_name() && step.filing.is_none()) {
+            push(
+                errors,
+                &filing.pointer(),
+                &format!("adds the step `{}`; rename your step with that name", filing.step_name()),
+            );
+        }
     }
     if let Some(expect) = given.given("expect") {
         check_expectation(&expect, workflow.expected_file.as_ref(), errors);
@@ -114,11 +131,6 @@ fn folder_for_finished_files(scan: &ScanFields, step: &Step, param: &str) -> Opt
     let fixed = target.trim_start_matches('/').split(['{', '}', '[', '*', '?', '\\']).next()?;
     let (folder, _) = fixed.strip_prefix(&watched)?.rsplit_once('/')?;
     Some(format!("/{folder}/"))
-}
-
-/// Returns a path below a root with a slash at its end, unless it is the root.
-pub(super) fn as_folder(path: &str) -> String {
-    format!("{}/", path.trim_end_matches('/')).trim_start_matches('/').to_owned()
 }
 
 /// Returns whether an expression in a value reads a parameter.

@@ -144,6 +144,8 @@ fn watched_folder() -> Type {
         Field::new("recursive", flag(), "Whether to watch subfolders too; `true` by default."),
         Field::new("every", duration(), "The interval between scans; 1m by default."),
         Field::new("expect", expect, "Raises an alert if no new file arrives in time."),
+        Field::new("done", text(), "The folder in the connection to which a file is moved when its run succeeds."),
+        Field::new("failed", text(), "The folder to which a file is moved when its run fails. A retry reads it there."),
         Field::new("param", text(), "The parameter that receives the file's path; `file` by default."),
         params(),
     ];

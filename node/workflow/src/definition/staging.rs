@@ -22,7 +22,8 @@ impl Step {
     pub(crate) fn could_consume(&self, load: &CopyStep) -> bool {
         let could_read = |copy: &CopyStep| copy.reads_rows || !load.is_load();
         let sends_artifacts = load.target.is_artifact && self.takes_artifacts() && load.has_default_commit();
-        !self.handles_failure && (self.is_opaque() || self.copy().is_some_and(could_read) || sends_artifacts)
+        let is_real_work = !self.handles_failure && self.filing.is_none();
+        is_real_work && (self.is_opaque() || self.copy().is_some_and(could_read) || sends_artifacts)
     }
 
     /// Returns whether its SQL visibly removes all rows from the table of `load`. A procedure or a script could do that unseen.

@@ -3,6 +3,7 @@
 use super::action::Action;
 use super::copy_step::{CopyStep, Values};
 use super::graph::{self, Need, Sorted};
+use super::inbox::Filing;
 use super::job::{self, Draft, WrittenJob};
 use super::kinds::{StepKind, http};
 use super::links::{Wait, duration_ms};
@@ -45,6 +46,8 @@ pub struct Step {
     pub(crate) before: Vec<bool>,
     /// Whether it only runs after another step has failed.
     pub(crate) handles_failure: bool,
+    /// Set if a file trigger added it, to move the run's file out of the inbox.
+    pub(crate) filing: Option<Filing>,
     pub(crate) queue: String,
     /// The files and directories that become its artifacts.
     pub(crate) keep: Vec<String>,
@@ -93,6 +96,7 @@ impl Step {
             allow_failure: own.allow_failure.literal() == Some(true),
             before,
             handles_failure: false,
+            filing: None,
             queue: queue.get().unwrap_or_else(|_| "default".to_owned()),
             keep: own.keep.get().unwrap_or_default(),
             action,
@@ -292,6 +296,9 @@ impl Step {
     /// Returns the place in the definition for a place in its job.
     #[must_use]
     pub fn pointer(&self, in_job: &str) -> String {
+        if let Some(filing) = self.filing {
+            return filing.pointer();
+        }
         let in_step = self.kind().pointer(in_job);
         let mut keys = in_step.split('/').skip(1);
         let field = keys.next().unwrap_or_default();
@@ -323,11 +330,14 @@ impl Step {
 
 /// Reads all steps. Also returns their positions, each after those that it needs. After a cycle, it returns none.
 pub(super) fn read_all(
-    written: &[(String, Json)],
+    own: &[(String, Json)],
+    filings: &[(Filing, Json)],
     defaults: &Json,
     values: Values<'_>,
     errors: &mut FieldErrors,
 ) -> (Vec<Step>, Vec<usize>) {
+    let added = filings.iter().map(|(filing, step)| (filing.step_name().to_owned(), step.clone()));
+    let written: Vec<(String, Json)> = own.iter().cloned().chain(added).collect();
     let names: Vec<&str> = written.iter().map(|(name, _)| name.as_str()).collect();
     let pointer = |at: usize| format!("/steps/{}/needs", escaped(&format!("{:.300}", names[at])));
 
@@ -335,9 +345,9 @@ pub(super) fn read_all(
     let defaults = Arc::new(StepFields::of(defaults.clone()));
 
     let mut needs = Vec::new();
-    for (at, own) in fields.iter().enumerate() {
-        let written = if errors.len() < ERRORS_MAX { own.needs.json().clone() } else { Json::default() };
-        needs.push(graph::read_needs(&written, &pointer(at), &names, errors));
+    for (at, step) in fields.iter().enumerate() {
+        let written = if errors.len() < ERRORS_MAX { step.needs.json().clone() } else { Json::default() };
+        needs.push(graph::read_needs(&written, &pointer(at), &names[..own.len()], errors));
     }
 
     let Sorted { order, before } = match graph::sort(&needs) {
@@ -352,6 +362,9 @@ pub(super) fn read_all(
     let parts = names.iter().zip(fields).zip(needs).zip(before);
     let mut steps: Vec<Step> =
         parts.map(|(((name, own), needs), before)| Step::read(name, own, &defaults, values, needs, before)).collect();
+    for (step, (filing, _)) in steps[own.len()..].iter_mut().zip(filings) {
+        step.filing = Some(*filing);
+    }
     for &at in &order {
         let is_for_failure = |(other, need): &(usize, Need)| match need {
             Need::Failed => true,

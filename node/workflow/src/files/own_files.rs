@@ -31,12 +31,16 @@ pub fn own_files(ledger: &Ledger, job: &Job, from: &End, task: &CopyTask) -> Opt
 }
 
 fn of_trigger(ledger: &Ledger, run: &Job, connection: &str) -> Option<OwnFiles> {
+    Some(OwnFiles { path: trigger_path(ledger, run, connection)?, complete_at: run.created_at, is_single: true })
+}
+
+/// Returns the file that a run is for, if its workflow watches this connection.
+pub(super) fn trigger_path(ledger: &Ledger, run: &Job, connection: &str) -> Option<String> {
     let watch = ledger.workflow(run.schedule()?)?.definition().watch()?;
     let watched = scan_of(watch)?.connection.get().ok()?;
     let path = params::stored(&run.spec).get(&watch.param).as_str()?.into_owned();
 
-    let is_own = watched == connection && !path.is_empty();
-    is_own.then_some(OwnFiles { path, complete_at: run.created_at, is_single: true })
+    (watched == connection && !path.is_empty()).then_some(path)
 }
 
 fn of_step(job: &Job, connection: &str, task: &CopyTask) -> Option<Vec<OwnFiles>> {

@@ -23,7 +23,7 @@ struct Content {
 impl PartialEq for Content {
     /// Where it is stored makes no difference.
     fn eq(&self, other: &Self) -> bool {
-        self.sha256 == other.sha256 && self.mode | JobFile::OUTSIDE == other.mode | JobFile::OUTSIDE
+        self.sha256 == other.sha256 && self.mode | JobFile::LOCATION == other.mode | JobFile::LOCATION
     }
 }
 

@@ -281,8 +281,9 @@ fn plan_with<S: Source>(
         }
 
         let has_void_success = past.is_some_and(|past| past.has_void_success) && reason != Reason::Marked;
-        let repeats_success =
-            progress == Progress::Succeeded || has_void_success || succeeded_items > 0 && !keeps_items;
+        let has_success = progress == Progress::Succeeded || has_void_success || succeeded_items > 0 && !keeps_items;
+        // Moving the run's file once more repeats no work.
+        let repeats_success = has_success && step.filing.is_none();
         let must_keep = repeats_success && wish.keeps_succeeded && !restart.repeats(at);
         if must_keep && is_only_for_version(old, new, &pasts, at, &reason, wish) {
             return Err(PlanError::CannotKeep(step.name.clone()));

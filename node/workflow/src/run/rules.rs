@@ -1,5 +1,6 @@
 //! The rules of a run: when a step starts or is skipped, and how the run ends.
 
+use crate::definition::inbox::Filing;
 use crate::definition::{Need, Step, Workflow};
 use crate::run::state::Progress;
 use relais_core::planted::is_planted;
@@ -23,6 +24,14 @@ pub(crate) fn gate(workflow: &Workflow, step: &Step, all: &[Progress], cancels: 
     let cancelled = || Gate::Skip(Skip::Cancel, "the run was cancelled".to_owned());
     if cancels > u8::from(step.cleans_up()) {
         return cancelled();
+    }
+    if let Some(filing) = step.filing {
+        let has_failure = (0..all.len()).any(|at| step.before[at] && is_unfinished(workflow, at, all));
+        return match (filing, has_failure) {
+            (Filing::Done, true) => Gate::Skip(Skip::Condition, "the run didn't succeed".to_owned()),
+            (Filing::Failed, false) => Gate::Skip(Skip::Condition, "no step failed".to_owned()),
+            _ => Gate::Start,
+        };
     }
     // To cancel a single step is to let it fail.
     let has_failed = |progress| match progress {
@@ -67,6 +76,9 @@ pub(crate) fn is_unfinished(workflow: &Workflow, at: usize, all: &[Progress]) ->
 /// Like [`gate`], for a run that may be the trial of one step. That step starts however the steps before it stand.
 pub(crate) fn gate_in(run: &Job, workflow: &Workflow, step: &Step, all: &[Progress]) -> Gate {
     match (run.only_step(), gate(workflow, step, all, run.cancels())) {
+        (_, Gate::Start) if is_filing_in_trial(run, step) => {
+            Gate::Skip(Skip::Condition, "a trial leaves its file where it is".to_owned())
+        }
         // As after a cancel, the step is still to be done if another trial goes on from this one.
         (Some(only), _) if only != step.name => Gate::Skip(Skip::Cancel, format!("this trial runs only `{only}`")),
         (Some(_), Gate::Skip(..)) if run.cancels() == 0 => Gate::Start,
@@ -78,6 +90,10 @@ pub(crate) fn gate_in(run: &Job, workflow: &Workflow, step: &Step, all: &[Progre
 pub(crate) fn is_unfinished_in(run: &Job, workflow: &Workflow, at: usize, all: &[Progress]) -> bool {
     match run.only_step() {
         Some(only) => workflow.steps[at].name == only && all[at] != Progress::Succeeded,
-        None => is_unfinished(workflow, at, all),
+        None => !is_filing_in_trial(run, &workflow.steps[at]) && is_unfinished(workflow, at, all),
     }
+}
+
+fn is_filing_in_trial(run: &Job, step: &Step) -> bool {
+    step.filing.is_some() && run.spec.fields.trial().is_some()
 }

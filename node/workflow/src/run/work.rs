@@ -6,11 +6,12 @@ use crate::definition::{Step, Workflow, data, summary};
 use crate::expression::template::{Template, render_all};
 use crate::expression::{Expr, FUEL_BYTES, Fuel, Scope, StepField, Type};
 use crate::run::artifacts::{self, Artifacts};
+use crate::run::filed::FiledFile;
 use crate::run::masked::Masked;
 use crate::run::state::{
     Progress, Source, each_job_of, each_success, error_of, groups_of, item_in_words, item_of, result_of, results_of,
 };
-use crate::run::{clock, failure, wait_job};
+use crate::run::{clock, failure, holders, wait_job};
 use relais_core::planted::is_planted;
 use relais_formats::{CopyFields, Input, KeepPattern, Record as _};
 use relais_protocol::codec;
@@ -268,8 +269,18 @@ impl<S: Source> Decision<'_, S> {
         }
         let mut job = template.render_without_payload(Some(scope))?;
 
+        let filed = FiledFile::of(&self.source.ledger(), self.workflow, self.run);
+        let mut payload_names = names.clone();
+        if let Some(filed) = &filed {
+            payload_names[0].1 = filed.params_for(step, self.params);
+        }
+        let payload_scope = Scope { names: &payload_names, ..scope };
+
         let Some(for_each) = for_each else {
-            job.payload = template.payload.render(Some(scope))?;
+            job.payload = template.payload.render(Some(payload_scope))?;
+            if let Some(filed) = &filed {
+                job.payload = filed.redirect(step, self.params, job.payload);
+            }
             self.check_values(job.payload.text())?;
             return self.work(job, None);
         };
@@ -280,7 +291,7 @@ impl<S: Source> Decision<'_, S> {
         if !list.is_list() {
             return Err(format!("for_each: its value is {}, but must be a list", Type::of(&list).words()));
         }
-        let items = self.items(job.fields().kind.json(), &template.payload, &list, scope, &masked)?;
+        let items = self.items(job.fields().kind.json(), &template.payload, &list, payload_scope, &masked)?;
         if items.lines.is_empty() {
             return Ok(self.no_work(StateName::Succeeded, None, None));
         }
@@ -447,6 +458,10 @@ impl<S: Source> Decision<'_, S> {
             return Err(format!("its file list exceeds {} KiB; put the artifacts in an archive", room >> 10));
         }
 
+        if files.iter().any(JobFile::is_on_node) {
+            let held = holders::held_before(self.source, self.workflow, self.run, self.step);
+            spec.fields.extend(holders::best_node(&held, &files).map(field::PreferredNode));
+        }
         let hash = xxh3_64(&codec::encode(codec::FORMAT, &files));
         spec.fields.set(field::Files(files));
         Ok(hash)
@@ -454,7 +469,7 @@ impl<S: Source> Decision<'_, S> {
 
     /// Limits a job with large files to the nodes that see their store.
     fn require_store(&self, spec: &mut JobSpec) -> Result<(), String> {
-        let reads = spec.files().iter().any(JobFile::is_outside);
+        let reads = spec.files().iter().any(|file| file.is_outside() && !file.is_on_node());
         if !reads && !self.step.keeps_files() {
             return Ok(());
         }

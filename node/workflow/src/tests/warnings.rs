@@ -261,15 +261,6 @@ fn a_merge_in_another_workflow_is_rejected() {
     assert!(crate::links::check(&[&parent, &read("child", steps)]).is_empty());
 }
 
-#[test]
-fn a_delete_by_pattern_after_a_copy_could_take_unread_files() {
-    let copy = json!({"from": {"connection": "share", "path": "in/"}, "to": {"connection": "share", "path": "tmp/"}});
-    for (path, words) in [("in/*.csv", "arrive after `fetch`"), ("in/done.flag", ""), ("tmp/**", ""), ("old/*", "")] {
-        let tidy = json!({"needs": "fetch", "delete": {"connection": "share", "path": path}});
-        rejects(&json!({"fetch": {"copy": copy}, "tidy": tidy}), words);
-    }
-}
-
 fn load_of_day() -> Value {
     let from = json!({"connection": "lake", "path": "${{ run.date }}.csv"});
     json!({"copy": {"from": from, "to": {"connection": "dwh", "table": "stage", "replace": true}}})

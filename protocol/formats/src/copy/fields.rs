@@ -1,5 +1,6 @@
 //! The payload of a copy, as it is written.
 
+use super::added::{self, Added};
 use super::options::{DeleteMax, Deleted, Existing, Layout, Mode, SkipReason, Verify};
 use crate::bandwidth::BandwidthFields;
 use crate::cursor::{CursorFields, Lookback};
@@ -67,6 +68,17 @@ record! {
 }
 
 impl CopyFields {
+    /// Returns the pointer of a field of a load from files that the previous release would reject.
+    #[must_use]
+    pub fn newer_load_field(&self) -> Option<&'static str> {
+        if self.to.add_columns.is_given() {
+            return Some("/to/add_columns");
+        }
+        let reads_files =
+            self.to.end.table.is_given() && !self.from.end.table.is_given() && !self.from.query.is_given();
+        (reads_files && self.from.format.is_newer(&self.from.end.path.as_written())).then_some("/from/format")
+    }
+
     /// Returns whether the copy continues where its last success ended.
     #[must_use]
     pub fn is_incremental(&self) -> Answer {
@@ -159,6 +171,9 @@ record! {
         /// Maps source column names to destination column names. Use `null` to omit a column.
         columns: Templated<BTreeMap<String, Option<String>>> =
             custom(map(either(vec![types::text(), plain("null")])), columns).or(BTreeMap::new()).only_for(&[DATABASE]),
+        /// Columns to fill in every row that is loaded from a file: with a constant, `{from: file_name}` or `{from: load_time}`.
+        add_columns: Templated<Vec<(String, Added)>> =
+            custom(added::description(), added::read).or(Vec::new()).only_for(&[DATABASE]),
         /// The folder for rows that can't be copied. If omitted, any bad row fails the job.
         bad_rows: Templated<String> = parsed(types::text(), any_text).only_for(&[ROW_FILES, DATABASE]),
         /// The maximum number of bad rows before the job fails. By default, the job fails only if every row is bad.

@@ -1,5 +1,6 @@
 //! The fields of a copy from a database, into one, or both.
 
+use super::added::Added;
 use super::fields::{CopyFields, DATABASE, FILES, ROW_FILES, SourceFields, TargetFields};
 use super::options::{Deleted, Mode};
 use super::{CopySpec, End};
@@ -126,6 +127,8 @@ pub struct Load {
     pub allow_empty: bool,
     /// The columns of the files that have another name in the table, or none if they are left out.
     pub columns: BTreeMap<String, Option<String>>,
+    /// The columns that the files don't have, with their values.
+    pub added: Vec<(String, Added)>,
 }
 
 impl TableCopy {
@@ -149,7 +152,9 @@ impl TableCopy {
                 .mode
                 .forbid("only `mode: check` applies to tables, and only between two databases; remove `mode`")?;
         }
-        if !is_between && loads {
+        if is_between {
+            to.add_columns.forbid("`add_columns` applies only to files; select the values in a `query` instead")?;
+        } else if loads {
             to.deleted.forbid("`deleted` needs a database as the source; to load a complete file, use `replace`")?;
         }
 
@@ -321,5 +326,6 @@ fn load(to: &TargetFields) -> Parsed<Load> {
         replace,
         upsert: to.upsert.get()?,
         columns: to.columns.get()?,
+        added: to.add_columns.get()?,
     })
 }

@@ -49,7 +49,7 @@ fn large_files_need_the_clusters_store_or_one_that_their_queue_may_use() {
     let cluster = one_node();
     // The test would never end if the node read this file before rejecting it.
     let huge = json!({"steps": {"a": {"run": "truncate -s 4T big", "keep": ["big"]}}});
-    assert_fails(&cluster, &start(&cluster, &huge), "keep_in");
+    assert_fails(&cluster, &start(&cluster, &huge), "this node has room for");
 
     set_store(&cluster, &["science"]);
     cluster.nodes[0].set(&json!({"keep_in": "store"}));

@@ -3,17 +3,18 @@
 //! A file is `part-PART-NUMBER.TYPE`. A run that begins after a mark writes `part-BATCH-PART-NUMBER.TYPE`, where
 //! `BATCH` is a hash of that position. So it replaces the files of a failed run, and keeps those of the successful ones.
 
+use super::export_owner::Owner;
 use super::{Attempt, INCOMPLETE};
 use crate::error::{Error, Kind, Result, if_present};
 use crate::host;
 use crate::report::{Action, Outcome, Stage};
-use crate::store::{Entry, Type, Visitor, as_folder, short_hash, split};
+use crate::store::{Entry, Type, Visitor, as_folder, is_export_marker, short_hash, split};
 use futures::{StreamExt, TryStreamExt, stream};
 use relais_copy_tables::{self as tables, Exporter, Login, PartFile, RowRange};
 use relais_formats::statement::Dialect;
 use relais_formats::{Export, Relation};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use tokio::sync::{OnceCell, mpsc};
 
@@ -35,6 +36,7 @@ struct Earlier {
     own: BTreeMap<String, u64>,
     has_other_batches: bool,
     is_incomplete: bool,
+    markers: BTreeSet<String>,
 }
 
 impl Earlier {
@@ -61,6 +63,7 @@ impl Visitor for Earlier {
                 self.own.insert(name.to_owned(), entry.size);
             }
             Some(_) => self.has_other_batches = true,
+            None if is_export_marker(name) => drop(self.markers.insert(name.to_owned())),
             None => self.is_incomplete |= name == INCOMPLETE,
         }
         Ok(())
@@ -71,8 +74,12 @@ pub(super) async fn run(attempt: &Attempt<'_>, login: Login, export: &Export) ->
     let last_mark = export.since.as_ref().and_then(|_| attempt.task.last_result.as_ref()?[MARK].as_str());
     let export = expanded(attempt, export, &login)?.continued_at(last_mark.map(str::to_owned));
     let extension = attempt.table.format.extension();
-    let Earlier { folder, batch, own, is_incomplete, has_other_batches, .. } =
+    let Earlier { folder, batch, own, is_incomplete, has_other_batches, markers, .. } =
         attempt.timed(Stage::List, survey(attempt, &export)).await.map_err(Error::of_target)?;
+    let owner = Owner::of(attempt);
+    if let Some(owner) = owner.as_ref().filter(|_| !own.is_empty() || (is_incomplete && !has_other_batches)) {
+        owner.check(markers.iter().filter(|marker| owner.competes_with(marker))).map_err(Error::of_target)?;
+    }
     // A folder for each night must be readable even if the night has no rows.
     let needs_file = !export.is_one_file && !has_other_batches;
     let (stale, report, writes) = (RefCell::new(own), &attempt.report, !attempt.spec.dry_run);
@@ -81,6 +88,7 @@ pub(super) async fn run(attempt: &Attempt<'_>, login: Login, export: &Export) ->
         attempt.upload(host::scratch_file()?, &marker).await?;
         attempt.store().flush().await.map_err(Error::of_target)
     };
+    let claimed = OnceCell::new();
     let upload = async |PartFile { part, number, file }| {
         let name = match export.is_one_file {
             true => split(&attempt.files.path).1.to_owned(),
@@ -91,6 +99,9 @@ pub(super) async fn run(attempt: &Attempt<'_>, login: Login, export: &Export) ->
         report.borrow_mut().bytes_total += size;
         if writes && !export.is_one_file {
             marked.get_or_try_init(&set_marker).await?;
+        }
+        if let Some(owner) = owner.as_ref().filter(|_| writes) {
+            claimed.get_or_try_init(|| claim(attempt, owner, &folder, &markers)).await?;
         }
         let verified = if writes { Some(attempt.upload(file, &format!("{folder}{name}")).await?) } else { None };
         stale.borrow_mut().remove(&name);
@@ -114,6 +125,29 @@ pub(super) async fn run(attempt: &Attempt<'_>, login: Login, export: &Export) ->
         attempt.store().delete(&marker).await.map_err(Error::of_target)?;
     }
     Ok(range)
+}
+
+/// Marks the folder as this export's. `markers` are those that the folder had when the export began.
+async fn claim(attempt: &Attempt<'_>, owner: &Owner, folder: &str, markers: &BTreeSet<String>) -> Result<()> {
+    let own = format!("{folder}{}", owner.marker());
+    if markers.contains(&owner.marker()) {
+        return Ok(());
+    }
+    attempt.upload(host::scratch_file()?, &own).await?;
+
+    // Two exports can find the same folder empty. At least one of them sees the other's marker now.
+    let store = attempt.store();
+    let mut now = Earlier { folder: folder.to_owned(), ..Earlier::default() };
+    store.list(folder, &mut now).await.map_err(Error::of_target)?;
+    if let Err(conflict) = owner.check(now.markers.difference(markers).filter(|marker| owner.competes_with(marker))) {
+        store.delete(&own).await.map_err(Error::of_target)?;
+        return Err(conflict.of_target());
+    }
+
+    for earlier in markers.iter().filter(|marker| owner.competes_with(marker)) {
+        if_present(store.delete(&format!("{folder}{earlier}")).await).map_err(Error::of_target)?;
+    }
+    Ok(())
 }
 
 /// Replaces the placeholders and the parameters in the query of an export.

@@ -50,21 +50,24 @@ pub(super) async fn run(attempt: &Attempt<'_>, login: Login, load: &Load) -> Res
     if let Some(table) = new_table.map_err(|error| Error::from(error).of_target())?
         && !create(attempt, &window, table, &mut downloaded).await?
     {
-        return Ok(());
+        return NewFiles::of(attempt, &window)?.save_reading();
     }
 
     let mut new_files = NewFiles::of(attempt, &window)?;
     let (target, wanted) = (login.clone(), load.clone());
     let (spec, tally) = (attempt.table.clone(), attempt.tally.clone());
-    let (report, job) = (&attempt.report, attempt.load_job(&login, attempt.key_of_files().is_some()));
+    let report = &attempt.report;
+    let has_cursor = attempt.key_of_files().is_some();
+    let job = attempt.load_job(&login, has_cursor || attempt.task.inbox.delivery.is_some());
     // The receipt comes before the files, which may be gone since an earlier attempt has loaded them.
     let begun = host::blocking(move || Loader::begin(&target, spec, wanted, &job, tally));
     let Some(loader) = attempt.timed(Stage::Write, begun).await.map_err(|error| Error::from(error).of_target())? else {
         report.borrow_mut().warnings.insert(ALREADY_LOADED);
-        if attempt.task.commit() == Commit::Run
-            && let Some(all) = if_present(load_files::list(attempt).await).map_err(Error::of_source)?
-        {
+        // Only the files of a cursor are listed in the database.
+        let needs_files = attempt.task.commit() == Commit::Run || (has_cursor && attempt.task.records_reading);
+        if needs_files && let Some(all) = if_present(load_files::list(attempt).await).map_err(Error::of_source)? {
             new_files.recall(&all, &login, load).await?;
+            new_files.save_reading()?;
         }
         return new_files.save();
     };
@@ -107,6 +110,7 @@ pub(super) async fn run(attempt: &Attempt<'_>, login: Login, load: &Load) -> Res
     transaction.commit(attempt).await?;
     attempt.note_stamp(&login);
     attempt.files.source.close_files().await;
+    new_files.save_reading()?;
     new_files.save()
 }
 
@@ -137,7 +141,7 @@ async fn create(
             return Ok(attempt.note_new_table(statement));
         }
     }
-    if !load_files::may_be_empty(attempt) {
+    if !load_files::may_be_empty(attempt) && (young.is_empty() || !window.defers_young_files()) {
         return Err(Kind::Fatal.because(
             "the table can't be created because the files have no columns; check that the files \
                 are complete",

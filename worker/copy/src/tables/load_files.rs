@@ -3,7 +3,7 @@
 use super::{Attempt, INCOMPLETE};
 use crate::error::{Kind, Result};
 use crate::listing::Listing;
-use crate::store::{Entry, Type, Visitor, as_folder, split};
+use crate::store::{Entry, Type, Visitor, as_folder, is_hidden, split};
 use percent_encoding::percent_decode_str;
 use relais_formats::{FileType, Filter, check_name};
 
@@ -82,10 +82,6 @@ impl Found<'_> {
         let format = of_log.or((inner == "metadata" && last.contains(".metadata.json")).then_some("Iceberg"))?;
         (!is_hidden(above) && !self.filter.excludes_folder(folder.trim_end_matches('/'))).then_some(format)
     }
-}
-
-fn is_hidden(name: &str) -> bool {
-    name.split('/').any(|part| part.starts_with(['.', '_']))
 }
 
 impl Visitor for Found<'_> {

@@ -42,26 +42,29 @@ impl<'a> Window<'a> {
             Moment::LastSuccess => task.last_success.map(|time| UnixMs(time.0.saturating_sub(margin))),
         };
 
-        let next_run = (*since == Some(Moment::LastSuccess)).then_some(Moment::Ago(margin));
+        let is_incremental = *since == Some(Moment::LastSuccess);
+        let next_run = (is_incremental || task.records_reading).then_some(Moment::Ago(margin));
         let start = until.iter().copied().chain(next_run).filter_map(time).min().unwrap_or(NEVER);
         // A load that knows only times must leave the margin to the next run, or both would load those files.
-        let start_if_whole = if remembers { until.and_then(time).unwrap_or(NEVER) } else { start };
+        let goes_by_time = is_incremental && !remembers;
+        let start_if_whole = if !goes_by_time { until.and_then(time).unwrap_or(NEVER) } else { start };
         // A file whose time is far in the future is not young: its time is wrong.
-        let takes_future = remembers && !matches!(until, Some(Moment::At(_)));
+        let takes_future = (remembers || task.records_reading) && !matches!(until, Some(Moment::At(_)));
         let end = if takes_future { host::now().plus(AHEAD_MS_MAX) } else { NEVER };
 
         let since = since.and_then(time).unwrap_or(UnixMs(0));
         Self { task, filter, since, later: start..end, later_if_whole: start_if_whole..end, watched: BTreeSet::new() }
     }
 
-    /// Returns whether a later run takes the files that are too young for this one.
-    pub(super) fn is_incremental(&self) -> bool {
-        self.filter.since == Some(Moment::LastSuccess)
+    /// Returns whether a later run takes the files that are too young for this one: a cursor tracks them, or a later step of this run
+    /// removes only the others.
+    pub(super) fn defers_young_files(&self) -> bool {
+        self.filter.since == Some(Moment::LastSuccess) || self.task.records_reading
     }
 
     /// Returns whether the attempt waits for young files. A step must, because a script before it may have written them.
     pub(super) fn watches(&self) -> bool {
-        self.is_incremental() && self.task.own_files.is_some() && !self.later.is_empty()
+        self.defers_young_files() && self.task.own_files.is_some() && !self.later.is_empty()
     }
 
     /// Returns whether the attempt should wait for this file. An age in `until` says that the sender makes long pauses.
@@ -98,7 +101,7 @@ impl<'a> Window<'a> {
     pub(super) fn is_too_young(&self, file: &Entry) -> bool {
         let later = if file.appears_whole { &self.later_if_whole } else { &self.later };
         let Some(time) = file.modified.filter(|time| later.contains(time)) else { return false };
-        if !self.is_incremental() || self.is_after_end(file) {
+        if !self.defers_young_files() || self.is_after_end(file) {
             return true;
         }
 

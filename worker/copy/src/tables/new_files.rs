@@ -11,10 +11,11 @@ use super::transaction::Transaction;
 use crate::error::{Error, Kind, Result};
 use crate::host;
 use crate::listing::{Key, Listing};
+use crate::reading::{Recorder, require_version};
 use crate::report::Action;
 use crate::seen::{FULL, MovedFolder, Seen};
-use crate::store::Entry;
-use relais_copy_tables::{self as tables, Delivery, Login};
+use crate::store::{Entry, split};
+use relais_copy_tables::{self as tables, Delivery, Loader, Login};
 use relais_formats::{Commit, Load, SEEN_VARIABLE};
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
@@ -44,6 +45,7 @@ pub(super) struct NewFiles<'a> {
     seen: Option<Seen>,
     /// Whether the table was emptied before later steps had processed its rows.
     reloads: bool,
+    recorder: Recorder,
 }
 
 impl<'a> NewFiles<'a> {
@@ -52,11 +54,15 @@ impl<'a> NewFiles<'a> {
         let moved = MovedFolder::of(task);
         let seen = task.seen.as_deref().map(|text| Seen::read(text, UnixMs(0), task.submitted_at)).transpose()?;
         let seen = seen.map(|seen| seen.with_moved(moved.clone()));
-        Ok(Self { attempt, window, key: attempt.key_of_files().unwrap_or_default(), moved, seen, reloads: false })
+        let key = attempt.key_of_files().unwrap_or_default();
+        Ok(Self { attempt, window, key, moved, seen, reloads: false, recorder: Recorder::of(task) })
     }
 
     /// Returns the ids under which an earlier run may have stored a file.
     fn ids_of(&self, file: &Entry) -> Vec<String> {
+        if self.attempt.key_of_files().is_none() {
+            return Vec::new();
+        }
         let former = self.moved.as_ref().and_then(|moved| moved.former(file));
         [file].into_iter().chain(&former).map(|file| id_of(self.key, file)).collect()
     }
@@ -67,6 +73,7 @@ impl<'a> NewFiles<'a> {
     }
 
     fn pass(&mut self, file: &Entry) {
+        self.recorder.add(file);
         if let Some(seen) = &mut self.seen {
             seen.keep_if_taken(file);
             seen.add(file);
@@ -117,11 +124,13 @@ impl<'a> NewFiles<'a> {
 
                 self.pass(&file);
                 match task.commit() {
+                    _ if self.attempt.key_of_files().is_none() => {}
                     Commit::Step => noted.extend([id_of(self.key, &file)]),
                     // The run can still fail. So only an attempt that finds this receipt may take the file as loaded.
                     Commit::Run => noted.extend(is_due.then(|| id_of(task.receipt_key(), &file))),
                 }
                 if is_due {
+                    require_version(task, &file).map_err(|error| error.about(&format!("\"{name:.200}\"")))?;
                     has_new = true;
                     noted.extend(batch.ids_to_add(&file));
                     new.add(&name, file)?;
@@ -131,7 +140,10 @@ impl<'a> NewFiles<'a> {
             transaction.step(move |loader| loader.add_files(noted)).await?;
         }
 
-        self.reloads = batch.has_lost_rows();
+        self.reloads = match &task.inbox.delivery {
+            Some(delivery) => delivery.is_repeated || transaction.step(Loader::is_table_empty).await?,
+            None => batch.has_lost_rows(),
+        };
         batch.finish()?;
         match missed {
             Some(name) if !has_new => Err(Kind::Fatal.because(format!(
@@ -145,14 +157,20 @@ impl<'a> NewFiles<'a> {
     /// Returns `None` if a chosen file is loaded whatever it contains. That is so for a table that keeps no rows from
     /// earlier runs, and for a cursor that waits for later steps: the database can't tell whether those have succeeded.
     pub(super) fn delivery(&self, name: &str, file: &Entry, load: &Load) -> Option<Delivery> {
-        let key =
-            self.attempt.key_of_files().filter(|_| !load.replace && self.attempt.task.commit() == Commit::Step)?;
+        let task = self.attempt.task;
+        if load.replace || task.commit() == Commit::Run {
+            return None;
+        }
+        let (key, path, modified) = match &task.inbox.delivery {
+            Some(own) if split(&own.path).1 == split(&file.name).1 => (own.key.as_str(), &own.path, None),
+            _ => (self.attempt.key_of_files()?, &file.name, file.modified),
+        };
         Some(Delivery {
             key: key.to_owned(),
-            path: file.name.clone(),
+            path: path.clone(),
             shown_name: name.to_owned(),
             partition: partition_of(&file.name),
-            modified: file.modified.map(|time| time.0),
+            modified: modified.map(|time| time.0),
             is_needed_again: self.reloads,
         })
     }
@@ -161,9 +179,10 @@ impl<'a> NewFiles<'a> {
     pub(super) fn tell_of_left_file(&self, name: &str, file: &Entry, is_young: bool) -> Result<bool> {
         let own: Vec<_> = self.attempt.task.own_files_with(&file.name).collect();
         let is_single = own.iter().any(|own| own.is_single);
-        let is_for_later = is_young && self.window.is_incremental();
+        let is_for_later = is_young && self.window.defers_young_files();
 
-        let is_awaited = own.iter().any(|own| own.path == file.name);
+        let is_only_source = self.attempt.files.path == file.name && self.attempt.key_of_files().is_none();
+        let is_awaited = is_only_source || own.iter().any(|own| own.path == file.name);
         if is_for_later && is_awaited && !self.window.is_after_end(file) {
             return Err(Kind::Failed.because(format!(
                 "this run is for \"{name:.200}\", but that file is being rewritten; retry the run once the file is complete"
@@ -207,6 +226,11 @@ impl<'a> NewFiles<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Tells later steps which versions were loaded, now or by earlier runs.
+    pub(super) fn save_reading(&self) -> Result<()> {
+        self.recorder.save(UnixMs(0))
     }
 
     /// Hands the cluster's list to the node. Call it after the commit.

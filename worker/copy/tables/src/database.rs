@@ -200,7 +200,16 @@ pub(crate) trait Session: Statements + Send {
     fn share_snapshot(&mut self) -> Result<Option<String>> {
         Ok(None)
     }
-    /// Reports why the rows that were read may be incomplete, altered or inconsistent. Call it after reading them.
+    /// Like [`Session::read`], but fails unless the rows show one state of the database. With a snapshot, they always do.
+    fn read_one_state(
+        &mut self,
+        query: &str,
+        columns: &[Column],
+        each: &mut dyn FnMut(&Row) -> Result<()>,
+    ) -> Result<()> {
+        self.read(query, columns, each)
+    }
+    /// Reports why the rows that were read may be altered. Call it after reading them.
     fn hand_over_warnings(&self, _tally: &Tally) {}
     /// If a column of the described query is a `rowversion`, returns the lowest value that the reading can't rely on.
     fn first_open_version(&mut self, _column: &str) -> Result<Option<u64>> {
@@ -214,6 +223,10 @@ pub(crate) trait Session: Statements + Send {
     }
     /// Returns the columns of a table's primary key. A view has none.
     fn primary_key(&mut self, table: &[String]) -> Result<Vec<String>>;
+    /// Returns columns that an insert fills with NULL if it doesn't name them. The list may be incomplete.
+    fn columns_without_default(&mut self, _table: &[String]) -> Result<Vec<String>> {
+        Ok(Vec::new())
+    }
     /// Rejects a table name that the database would silently truncate.
     fn check_table_name(&mut self, _table: &[String]) -> Result<()> {
         Ok(())

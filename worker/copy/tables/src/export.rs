@@ -289,12 +289,18 @@ impl Exporter<'_> {
             }
             Ok(())
         };
-        session.read(query, columns, &mut |row| {
+        let mut take = |row: &Row| {
             failure.get().cloned().map_or(Ok(()), Err)?;
             // The window must see every row, also one that the comparison decides on.
             let is_new = window.is_none_or(|window| window.admits(row));
             if findings.map_or(is_new, |findings| findings.admits(row, is_new)) { write(row) } else { Ok(()) }
-        })?;
+        };
+        // With a cursor, a row that changes meanwhile belongs to the next run.
+        if self.export.since.is_some() || self.spec.allow_inexact {
+            session.read(query, columns, &mut take)?;
+        } else {
+            session.read_one_state(query, columns, &mut take)?;
+        }
         session.hand_over_warnings(self.tally);
         if rows > 0 { finish(writer, number, rows) } else { Ok(()) }
     }

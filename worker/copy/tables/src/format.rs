@@ -2,6 +2,7 @@
 
 mod csv;
 mod guess;
+mod json_items;
 mod lines;
 mod ndjson;
 mod packing;
@@ -60,6 +61,7 @@ pub(crate) fn writer(spec: &TableCopy, columns: &[Column], file: File, memory: u
         FileType::Parquet => parquet::writer(spec, columns, file, memory),
         #[cfg(not(feature = "parquet"))]
         FileType::Parquet => Err(crate::Error::not_built("parquet")),
+        FileType::Json => Err(crate::Error::Fatal("an export can't write a JSON array; use ndjson".to_owned())),
         FileType::Xlsx => Err(crate::Error::Fatal("an export can't write Excel workbooks; use csv".to_owned())),
     }
 }
@@ -73,7 +75,7 @@ pub(crate) fn reader(
 ) -> Result<Box<dyn Reader>> {
     match format.kind {
         FileType::Csv => csv::reader(format, table, file),
-        FileType::Ndjson => ndjson::reader(format, table, file, keep_alive),
+        FileType::Json | FileType::Ndjson => ndjson::reader(format, table, file, keep_alive),
         #[cfg(feature = "parquet")]
         FileType::Parquet => parquet::reader(table, file),
         #[cfg(not(feature = "parquet"))]

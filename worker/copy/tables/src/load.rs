@@ -1,5 +1,7 @@
 //! Loads local files into a table, in one transaction.
 
+mod added;
+mod batch;
 mod delivery;
 pub(crate) mod fit;
 mod guessed_keys;
@@ -12,12 +14,14 @@ mod receipt;
 mod replace;
 mod stamp;
 
-use crate::database::{Login, Savepoint, Session, Target};
+use crate::database::{Login, Savepoint, Session};
 use crate::error::{Error, Result};
 use crate::format::{self, Reader};
 use crate::row::{Column, Row};
 use crate::tally::Tally;
+use batch::Batch;
 pub use delivery::Delivery;
+use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use loaded_files::LoadedFiles;
 pub use loaded_files::known_files;
@@ -25,14 +29,11 @@ pub(crate) use mapping::Mapping;
 pub(crate) use mark::Mark;
 pub use new_table::NewTable;
 use receipt::Receipt;
-use relais_formats::statement::Dialect;
 use relais_formats::{Commit, FileType, Load, ReceiptCheck, TableCopy};
 pub use stamp::StampCheck;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::sync::Arc;
-
-const BATCH_BYTES: usize = 1 << 20;
 
 /// The job that a load belongs to.
 pub struct LoadJob {
@@ -40,6 +41,8 @@ pub struct LoadJob {
     pub receipt: String,
     /// How to check a receipt that exists.
     pub receipt_check: ReceiptCheck,
+    /// When the attempt began, in seconds since 1970.
+    pub now: i64,
     /// Whether it writes nothing.
     pub dry_run: bool,
     /// Whether it takes only the files that its schedule has not loaded yet.
@@ -60,6 +63,7 @@ pub struct Loader {
     spec: TableCopy,
     /// The zone of times without an offset, if it is known.
     zone: Option<TimeZone>,
+    began_at: Timestamp,
     load: Load,
     mapping: Mapping,
     /// The columns of the table that have got values.
@@ -72,29 +76,6 @@ pub struct Loader {
     /// Set if the rows include repairs. An earlier run may have put those aside, so they can all be bad.
     pub(crate) has_repairs: bool,
     tally: Arc<Tally>,
-}
-
-/// What the rows of one file share.
-struct Origin<'a> {
-    /// A temporary file has no name, and its lines mean nothing to the user.
-    name: Option<&'a str>,
-    target: Target,
-    method: Method,
-}
-
-/// How the rows of a file get into the table.
-enum Method {
-    /// One statement inserts them, and in an upsert updates those with a known key.
-    Insert,
-    /// The rows with a known key are updated in `table`, and only the others are inserted. That is slower. But a database
-    /// checks a row for `NOT NULL` and `CHECK` before it looks for the key, which a row with only some columns can fail.
-    UpdateFirst { table: String },
-}
-
-impl Origin<'_> {
-    fn place(&self, line: u64) -> Option<(&str, u64)> {
-        self.name.map(|name| (name, line))
-    }
 }
 
 impl Loader {
@@ -145,6 +126,7 @@ impl Loader {
             session,
             spec,
             zone,
+            began_at: Timestamp::from_second(job.now).unwrap_or_default(),
             load,
             mapping,
             filled: BTreeSet::new(),
@@ -215,7 +197,10 @@ impl Loader {
 
     fn open(&mut self, file: File) -> Result<Box<dyn Reader>> {
         let keep_alive = &mut || self.session.execute("SELECT 1");
-        format::reader(&self.spec.format, &self.mapping.accepted, file, keep_alive)
+        // The columns of a file without a header are matched by position.
+        let is_expected = |column: &&Column| self.spec.format.header || !self.mapping.adds(column);
+        let columns: Vec<Column> = self.mapping.accepted.iter().filter(is_expected).cloned().collect();
+        format::reader(&self.spec.format, &columns, file, keep_alive)
     }
 
     /// `loaded_part` is the beginning of the file, if an earlier run has inserted its rows.
@@ -232,40 +217,24 @@ impl Loader {
             self.skip_loaded_rows(&mut *reader, &mut *earlier)?;
         }
         let mut columns: Vec<Column> = reader.columns().to_vec();
-        let of_folders =
-            if columns.is_empty() { Vec::new() } else { self.mapping.add_partition(&mut columns, partition) };
+        let extra_values = self.extend_columns(&mut columns, name.unwrap_or_default(), partition)?;
         let columns = &columns;
-        let mut origin = Origin { name, target: self.mapping.target(&*self.session, columns)?, method: Method::Insert };
-        self.filled.extend(origin.target.columns.iter().map(|column| column.name.clone()));
+        let mut batch = Batch::new(name, columns, self.mapping.target(&*self.session, columns)?);
+        self.filled.extend(batch.target().columns.iter().map(|column| column.name.clone()));
 
         let good_before = self.tally.rows();
         let bad_before = self.tally.bad_rows();
         let (mut read, mut fitted) = (Row::default(), Row::default());
-        let (mut rows, mut lines, mut bytes) = (Vec::new(), Vec::new(), 0);
         while let Some(line) = reader.read(&mut read)? {
-            for value in &of_folders {
-                match value {
-                    Some(text) => read.push(text),
-                    None => read.push_null(),
-                }
-            }
+            extra_values.iter().for_each(|value| read.push_optional(value.as_deref()));
             let checked = fit::row(&read, columns, &self.spec, self.zone.as_ref(), &mut fitted)
-                .and_then(|()| self.mapping.check_key(&origin.target, &fitted))
-                .and_then(|()| self.check_guessed_key(&origin, columns, &read));
+                .and_then(|()| self.mapping.check_key(batch.target(), &fitted))
+                .and_then(|()| self.check_guessed_key(name, columns, &read));
             match checked {
-                Ok(()) => {
-                    rows.push(fitted.clone());
-                    lines.push(line);
-                }
-                Err(why) => self.tally.reject(origin.place(line), columns, &read, &why.to_string())?,
+                Ok(()) => self.add_row(&mut batch, line, &read, &fitted)?,
+                Err(why) => self.tally.reject(batch.place(line), columns, &read, &why.to_string())?,
             }
-            bytes += read.memory();
-            if bytes >= BATCH_BYTES {
-                self.insert(&mut origin, &rows, &lines)?;
-                rows.clear();
-                lines.clear();
-                bytes = 0;
-            }
+            self.flush_if_full(&mut batch, &read)?;
         }
         if let Some(doubt) = reader.doubts().first().filter(|_| !self.spec.allow_inexact) {
             let file = name.map(|name| format!("{name}: ")).unwrap_or_default();
@@ -277,7 +246,7 @@ impl Loader {
         if reader.has_left_out_rows() {
             self.tally.warn("empty rows were skipped; set `format.keep_empty_rows` to load them");
         }
-        self.insert(&mut origin, &rows, &lines)?;
+        self.flush(&mut batch)?;
 
         if name.is_some() && self.tally.rows() == good_before && self.tally.bad_rows() > bad_before {
             self.tally.warn("every row in one of the files is bad; see the bad rows file to find out which file");
@@ -285,9 +254,36 @@ impl Loader {
         Ok(())
     }
 
-    fn check_guessed_key(&self, origin: &Origin, columns: &[Column], read: &Row) -> Result<()> {
+    /// Adds the columns whose values come from the load, or from the file's folders. Returns those values.
+    fn extend_columns(
+        &self,
+        columns: &mut Vec<Column>,
+        path: &str,
+        partition: &[(String, Option<String>)],
+    ) -> Result<Vec<Option<String>>> {
+        if columns.is_empty() {
+            return Ok(Vec::new());
+        }
+        if let Some(Column { name, .. }) = columns.iter().find(|column| self.mapping.adds(column)) {
+            return Err(Error::Fatal(format!(
+                "the file has its own column {name:?}; exclude it with `columns`, or remove it from `add_columns`"
+            )));
+        }
+
+        let context =
+            added::Context { path, format: &self.spec.format, began_at: self.began_at, zone: self.zone.as_ref() };
+        let mut values = Vec::new();
+        for (column, value) in &self.mapping.added {
+            columns.push(column.clone());
+            values.push(Some(context.text_of(value, &column.kind)));
+        }
+        values.extend(self.mapping.add_partition(columns, partition).into_iter().map(|value| value.map(str::to_owned)));
+        Ok(values)
+    }
+
+    fn check_guessed_key(&self, file_name: Option<&str>, columns: &[Column], read: &Row) -> Result<()> {
         // Parquet and another database state their types.
-        let is_guessed = self.load.create && origin.name.is_some() && self.spec.format.kind != FileType::Parquet;
+        let is_guessed = self.load.create && file_name.is_some() && self.spec.format.kind != FileType::Parquet;
         if !is_guessed || self.spec.allow_inexact || self.mapping.key.is_empty() {
             return Ok(());
         }
@@ -298,54 +294,6 @@ impl Loader {
             }
         }
         Ok(())
-    }
-
-    /// Inserts a batch. If the database refuses it, its halves are tried until the bad rows are found.
-    fn insert(&mut self, origin: &mut Origin, rows: &[Row], lines: &[u64]) -> Result<()> {
-        let inserts_first = matches!(origin.method, Method::Insert) && self.session.dialect() != Dialect::Mssql;
-        let may_lack_columns = inserts_first && self.mapping.updates_some_columns(&origin.target);
-        match self.insert_all_or_none(origin, rows) {
-            Err(Error::BadRow(_)) if may_lack_columns => {
-                origin.method = Method::UpdateFirst { table: self.session.own_rows(&self.load.table)? };
-                self.insert(origin, rows, lines)
-            }
-            Err(Error::BadRow(why)) if rows.len() == 1 => {
-                self.tally.reject(origin.place(lines[0]), &origin.target.columns, &rows[0], &why)
-            }
-            Err(Error::BadRow(_)) if rows.len() > 1 => {
-                let half = rows.len() / 2;
-                self.insert(origin, &rows[..half], &lines[..half])?;
-                self.insert(origin, &rows[half..], &lines[half..])
-            }
-            result => result.map(|()| self.tally.add(rows.len() as u64, 0)),
-        }
-    }
-
-    fn insert_all_or_none(&mut self, origin: &Origin, rows: &[Row]) -> Result<()> {
-        if rows.is_empty() || self.receipt.is_none() {
-            return self.keep_alive();
-        }
-        self.session.savepoint(Savepoint::Set, "batch")?;
-        let result = self.write(origin, rows);
-        match result {
-            Ok(()) => {}
-            Err(Error::BadRow(_)) => self.session.savepoint(Savepoint::RollBack, "batch")?,
-            Err(_) => return result,
-        }
-        self.session.savepoint(Savepoint::Release, "batch").and(result)
-    }
-
-    fn write(&mut self, origin: &Origin, rows: &[Row]) -> Result<()> {
-        let Method::UpdateFirst { table } = &origin.method else { return self.session.insert(&origin.target, rows) };
-
-        let known = self.session.update_known(table, &origin.target, rows)?;
-        let new = rows.iter().enumerate().filter(|(position, _)| !known.contains(position));
-        let new: Vec<Row> = new.map(|(_, row)| row.clone()).collect();
-        if new.is_empty() {
-            return Ok(());
-        }
-
-        self.session.insert(&origin.target, &new).map_err(Error::of_new_key)
     }
 
     /// Makes the rows visible.

@@ -132,6 +132,8 @@ pub(crate) fn check_unique(columns: &[Column]) -> Result<()> {
 pub(crate) struct Row {
     text: String,
     values: Vec<Option<Range<usize>>>,
+    /// The positions of the NULLs that stand for a key which a JSON object doesn't have.
+    pub(crate) omitted: Vec<usize>,
     /// Why the row could not be read whole.
     pub(crate) problem: Option<String>,
 }
@@ -140,6 +142,7 @@ impl Row {
     pub(crate) fn clear(&mut self) {
         self.text.clear();
         self.values.clear();
+        self.omitted.clear();
         self.problem = None;
     }
 
@@ -166,6 +169,18 @@ impl Row {
 
     pub(crate) fn push_null(&mut self) {
         self.values.push(None);
+    }
+
+    pub(crate) fn push_optional(&mut self, value: Option<&str>) {
+        match value {
+            Some(text) => self.push(text),
+            None => self.push_null(),
+        }
+    }
+
+    pub(crate) fn push_omitted(&mut self) {
+        self.omitted.push(self.values.len());
+        self.push_null();
     }
 
     /// Adds the value that `append` writes.

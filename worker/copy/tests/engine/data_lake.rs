@@ -7,7 +7,6 @@ use parking_lot::Mutex;
 use relais_formats::{FilesTask, ScanTask, Task, TestTask, WaitTask};
 use relais_protocol::time::UnixMs;
 use serde_json::{Value, json};
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
@@ -54,7 +53,7 @@ fn look(end: &End, action: &str, mut fields: Value) -> Ended {
     let task = match action {
         "wait" => Task::Wait(WaitTask { payload, store, began_at: now(), waited_ms: Some(0) }),
         "scan" => Task::Scan(ScanTask { payload, store, seen: String::new(), watch: None }),
-        _ => Task::Files(FilesTask { payload, store, submitted_at: now(), seen: BTreeMap::new() }),
+        _ => Task::Files(FilesTask { payload, store, submitted_at: now(), readings: Default::default() }),
     };
     Running::start(&task, &Folder::new()).wait()
 }

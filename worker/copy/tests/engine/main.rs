@@ -9,6 +9,7 @@ mod cloud_services;
 mod cursors;
 mod data_lake;
 mod faults;
+mod inbox;
 mod increments;
 mod lost_files;
 mod modes;

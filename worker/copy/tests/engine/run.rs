@@ -167,12 +167,6 @@ impl Copy {
     pub(crate) fn new(from: &End, to: &End) -> Self {
         let files = Folder::new();
         let task = CopyTask {
-            expects_no_rows: false,
-            far: None,
-            success_key: None,
-            increments_key: None,
-            seen: None,
-            schedule: None,
             payload: json!({"from": {"connection": "from", "path": from.path}, "to": {"connection": "to", "path": to.path}}),
             connections: BTreeMap::from([
                 ("from".into(), from.connection.clone()),
@@ -180,17 +174,9 @@ impl Copy {
             ]),
             secrets: from.secrets.clone().into_iter().chain(to.secrets.clone()).collect(),
             job_id: files.display().to_string(),
-            receipt: None,
-            receipt_check: Default::default(),
-            fence: 0,
-            run: None,
-            shard_index: 0,
             shard_count: 1,
             submitted_at: UnixMs(THEN * 1_000),
-            last_success: None,
-            last_result: None,
-            cursor: None,
-            own_files: None,
+            ..CopyTask::default()
         };
         Self { task, files }
     }

@@ -1,11 +1,14 @@
 //! Copies between databases and files.
 
+mod added_columns;
 mod between;
 mod changed_columns;
 mod connections;
 mod deliveries;
+mod export_owners;
 mod exports;
 mod increments;
+mod json;
 mod loads;
 mod lost_rows;
 mod months;

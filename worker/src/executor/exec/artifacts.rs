@@ -1,6 +1,7 @@
 //! The files that a step of a workflow keeps: reads them from its private folder after its command has ended.
 
 use super::files::AttemptFiles;
+use super::job_files::Location;
 use super::reach::path_of;
 use crate::mask::Mask;
 use crate::mask::search::Search;
@@ -56,18 +57,19 @@ pub(super) struct Listing {
 }
 
 impl Listing {
-    fn is_large(&self) -> bool {
-        let sizes = self.entries.values().filter(|entry| entry.is_file()).map(Metadata::len);
-        sizes.fold(0, u64::saturating_add) > FILES_BYTES_MAX
+    fn bytes(&self) -> u64 {
+        self.entries.values().filter(|entry| entry.is_file()).map(Metadata::len).fold(0, u64::saturating_add)
     }
 
-    /// Returns the largest file that certainly has to go into a store. One that the attempt has received may be there already.
-    pub(super) fn largest_to_store(&self, received: &[JobFile]) -> Option<&str> {
-        let may_be_stored = |size: u64| received.iter().any(|file| file.is_outside() && file.size == size);
-        let files =
-            self.entries.iter().filter(|(_, entry)| entry.is_file() && entry.len() > 0 && !may_be_stored(entry.len()));
-        let (path, _) = files.max_by_key(|(_, entry)| entry.len())?;
-        self.is_large().then_some(path)
+    pub(super) fn is_large(&self) -> bool {
+        self.bytes() > FILES_BYTES_MAX
+    }
+
+    /// Returns the size of the files that certainly have to be stored. One that the attempt received may be stored already.
+    pub(super) fn new_bytes(&self, received: &[JobFile]) -> u64 {
+        let may_be_stored = |size: &u64| received.iter().any(|file| file.is_outside() && file.size == *size);
+        let sizes = self.entries.values().filter(|entry| entry.is_file()).map(Metadata::len);
+        sizes.filter(|size| !may_be_stored(size)).fold(0, u64::saturating_add)
     }
 }
 
@@ -84,6 +86,7 @@ pub(super) fn list(files: &AttemptFiles, paths: &[String]) -> Result<Listing, St
 }
 
 /// Reads the listed files, and marks those in which `mask` finds a secret. `received` are the files with which the attempt began.
+/// `location` is set if the files are too large for the ledger.
 ///
 /// # Errors
 /// Says which one can't be kept, and why.
@@ -91,9 +94,10 @@ pub(super) fn read(
     files: &AttemptFiles,
     listing: &Listing,
     received: &[JobFile],
+    location: Option<Location>,
     mask: Option<&Mask>,
 ) -> Result<Kept, String> {
-    let is_large = listing.is_large();
+    let is_large = location.is_some();
     let mut kept = Kept::default();
     for (path, metadata) in &listing.entries {
         let (mut file, content) =
@@ -103,9 +107,15 @@ pub(super) fn read(
             file.mode |= JobFile::HAS_SECRET;
         }
 
-        let mut stored = received.iter().chain(kept.large.iter().map(|large| &large.file));
-        if file.is_outside() && !stored.any(|other| other.is_outside() && other.sha256 == file.sha256) {
-            kept.large.push(LargeFile { file: file.clone(), inode: (metadata.dev(), metadata.ino()) });
+        if file.is_outside() {
+            let mut stored = received.iter().chain(kept.large.iter().map(|large| &large.file));
+            match stored.find(|other| other.is_outside() && other.sha256 == file.sha256) {
+                Some(same) => file.mode |= same.mode & JobFile::LOCATION,
+                None => {
+                    file.mode |= if location == Some(Location::Node) { JobFile::ON_NODE } else { 0 };
+                    kept.large.push(LargeFile { file: file.clone(), inode: (metadata.dev(), metadata.ino()) });
+                }
+            }
         }
         kept.all.push((file, content));
     }

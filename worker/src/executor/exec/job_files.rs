@@ -34,21 +34,22 @@ pub trait FileStore: Send + Sync {
     /// Says why they are not stored.
     fn keep(&self, job: JobId, fence: Fence, files: Artifacts) -> BoxFuture<'static, Result<(), String>>;
 
-    /// Checks that the run of an attempt has a store for large files.
+    /// Returns where the large files of an attempt go, and checks that there is room for this many bytes.
     ///
     /// # Errors
-    /// Says why it has none.
-    fn check_store(&self, _attempt: (JobId, Fence)) -> BoxFuture<'static, Result<(), String>> {
+    /// Says why they can't be stored.
+    fn choose_location(&self, _attempt: (JobId, Fence), _bytes: u64) -> BoxFuture<'static, Result<Location, String>> {
         Box::pin(async { Err("this node has no artifact store".to_owned()) })
     }
 
-    /// Puts large files of an attempt's folder into the store of its run.
+    /// Puts large files of an attempt's folder where their flags say.
     ///
     /// # Errors
     /// Says why they are not stored.
     fn put(
         &self,
         _attempt: (JobId, Fence),
+        _run: JobId,
         _files: Vec<LargeFile>,
         _folder: PathBuf,
     ) -> BoxFuture<'static, Result<(), String>> {
@@ -64,9 +65,27 @@ pub trait FileStore: Send + Sync {
         _attempt: (JobId, Fence),
         _files: Vec<JobFile>,
         _folder: PathBuf,
-    ) -> BoxFuture<'static, Result<(), String>> {
-        Box::pin(async { Err("this node has no artifact store".to_owned()) })
+    ) -> BoxFuture<'static, Result<(), FetchError>> {
+        Box::pin(async { Err(FetchError::Failed("this node has no artifact store".to_owned())) })
     }
+}
+
+/// Where the large files of a run are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Location {
+    /// In the connection that `keep_in` names.
+    Store,
+    /// On the node that made them.
+    Node,
+}
+
+/// Why large files could not be fetched.
+#[derive(Debug)]
+pub enum FetchError {
+    /// Another attempt may succeed.
+    Failed(String),
+    /// They no longer exist.
+    Lost(String),
 }
 
 /// Why the files of a job could not be placed. Only a clash is the fault of the job.

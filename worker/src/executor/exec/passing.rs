@@ -3,10 +3,9 @@
 use super::artifacts::{self, Artifacts};
 use super::blocking;
 use super::files::AttemptFiles;
-use super::job_files::FileStore;
-use crate::executor::{
-    AttemptStatus, Outcome, StopReason, StopSignal, Task, run_with_limits, wait_for_stop, write_message,
-};
+use super::job_files::{FetchError, FileStore};
+use crate::executor::{AttemptStatus, StopReason, StopSignal, Task, run_with_limits, wait_for_stop, write_message};
+use futures::TryFutureExt;
 use relais_formats::KeepPattern;
 use relais_protocol::jobs::job::ErrorKind;
 use relais_protocol::jobs::role::JobRole;
@@ -18,7 +17,7 @@ use std::time::Duration;
 const PATIENCE_AFTER_LEASE: Duration = Duration::from_mins(10);
 const PATIENCE_AFTER_STOP: Duration = Duration::from_mins(1);
 
-/// Fetches the files of an attempt that are in a store.
+/// Fetches the files of an attempt that are too large for the ledger.
 pub(super) async fn fetch_large(
     store: Option<&dyn FileStore>,
     task: &Task,
@@ -32,7 +31,14 @@ pub(super) async fn fetch_large(
 
     let fetching =
         required(store).map_err(AttemptStatus::node_fault)?.fetch((task.job, task.fence), large, folder.to_owned());
-    transfer(fetching, "can't fetch the large artifacts from earlier steps", task, stop).await
+    let failure = |error| {
+        let (kind, why) = match error {
+            FetchError::Failed(why) => (ErrorKind::Worker, why),
+            FetchError::Lost(why) => (ErrorKind::WorkerFinal, why),
+        };
+        AttemptStatus::failed(kind, format!("can't fetch the large artifacts from earlier steps: {why}"))
+    };
+    transfer(fetching.map_err(failure), task, stop).await
 }
 
 /// Stores the files that a step keeps. Only then has it succeeded.
@@ -42,10 +48,8 @@ pub(super) async fn keep(
     files: &Arc<AttemptFiles>,
     stop: StopSignal,
 ) -> Result<(), AttemptStatus> {
-    let paths = JobRole::of_order(&task.fields).step().map(|step| step.keep.clone()).unwrap_or_default();
-    if paths.is_empty() {
-        return Ok(());
-    }
+    let Some(step) = JobRole::of_order(&task.fields).step().filter(|step| !step.keep.is_empty()) else { return Ok(()) };
+    let paths = step.keep.clone();
 
     let failed = |why| AttemptStatus::failed(ErrorKind::Worker, why);
     let listing = blocking::call({
@@ -57,19 +61,21 @@ pub(super) async fn keep(
     // Hashing a huge file takes minutes, which would be wasted if there is nowhere to put it.
     let store = required(store).map_err(AttemptStatus::node_fault)?;
     let received = task.fields.files().cloned().unwrap_or_default();
-    if let Some(path) = listing.largest_to_store(&received) {
-        transfer(store.check_store((task.job, task.fence)), &format!("can't keep `{path}`"), task, stop.clone())
-            .await?;
+    let attempt = (task.job, task.fence);
+    let not_stored = |why| failed(format!("can't keep the artifacts: {why}"));
+    let mut location = None;
+    if listing.is_large() {
+        let choice = store.choose_location(attempt, listing.new_bytes(&received));
+        location = Some(transfer(choice.map_err(not_stored), task, stop.clone()).await?);
     }
 
     let folder = files.folder.clone().unwrap_or_default();
     let (files, mask) = (Arc::clone(files), task.input.mask.clone());
-    let reading = blocking::call(move || artifacts::read(&files, &listing, &received, mask.as_ref()));
+    let reading = blocking::call(move || artifacts::read(&files, &listing, &received, location, mask.as_ref()));
     let kept = blocking::after_end(reading, task.timeout_ms, stop.clone()).await?.map_err(failed)?;
 
-    if let Some(largest) = kept.large.iter().max_by_key(|large| large.file.size) {
-        let failure = format!("can't keep `{}`", largest.file.path);
-        transfer(store.put((task.job, task.fence), kept.large, folder), &failure, task, stop.clone()).await?;
+    if !kept.large.is_empty() {
+        transfer(store.put(attempt, step.run.id, kept.large, folder).map_err(not_stored), task, stop.clone()).await?;
     }
     let stored = store_small(store, task, kept.all, stop).await;
     stored.map_err(|why| AttemptStatus::node_fault(format!("its artifacts were not stored: {why}")))
@@ -119,18 +125,13 @@ fn required(store: Option<&dyn FileStore>) -> Result<&dyn FileStore, &'static st
     store.ok_or("this node has no access to job files")
 }
 
-async fn transfer(
-    work: impl Future<Output = Result<(), String>>,
-    failure: &str,
+async fn transfer<T>(
+    work: impl Future<Output = Result<T, AttemptStatus>>,
     task: &Task,
     stop: StopSignal,
-) -> Result<(), AttemptStatus> {
-    let work = async {
-        match work.await {
-            Ok(()) => AttemptStatus::succeeded(),
-            Err(why) => AttemptStatus::failed(ErrorKind::Worker, format!("{failure}: {why}")),
-        }
-    };
+) -> Result<T, AttemptStatus> {
+    let mut value = None;
+    let work = async { work.await.map(|done| value = Some(done)).err().unwrap_or_else(AttemptStatus::succeeded) };
     let status = run_with_limits(work, task.timeout_ms, stop).await;
-    if status.outcome == Outcome::Succeeded { Ok(()) } else { Err(status) }
+    value.ok_or(status)
 }

@@ -24,10 +24,13 @@ use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Owner, field};
 use relais_protocol::ids::JobId;
 use relais_protocol::jobs::file::FileHash;
+use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::kind::JobKind;
 use relais_protocol::jobs::spec::JobSpec;
 use relais_protocol::queues::queue::QueuePattern;
 use relais_protocol::record::{Outcome, Reseal};
 use relais_protocol::schedules::schedule::ScheduleName;
+use relais_protocol::workflows::reading::reading_of;
 use std::collections::BTreeMap;
 
 fn row_key(id: &DocumentId) -> Vec<u8> {
@@ -119,6 +122,14 @@ impl Ledger {
         self.overlay.write(row_key(id), None);
         self.alerts.index_document(id, None);
         self.documents.rows.remove(id);
+    }
+
+    /// Deletes the list of the file versions that a copy step read.
+    pub(in crate::ledger) fn delete_reading(&mut self, job: &Job) {
+        let id = (job.spec.kind() == JobKind::Copy).then(|| reading_of(job.id));
+        if let Some(id) = id.filter(|id| self.documents.rows.contains_key(id)) {
+            self.remove_document(&id);
+        }
     }
 
     pub(in crate::ledger) fn change_document(&mut self, change: DocumentChange) -> Outcome {

@@ -301,6 +301,7 @@ impl Ledger {
         self.workflows.job_deleted(job.id);
         self.jobs.table.delete(job.id);
         self.delete_job_checkpoint(job.id);
+        self.delete_reading(job);
         self.release_files(&job.spec);
     }
 

@@ -20,6 +20,8 @@ const RESTART_MS: u64 = 600_000;
 struct Rank {
     trust: Trust,
     had_last_attempt: bool,
+    /// The job would have to fetch its large artifacts.
+    lacks_artifacts: bool,
     is_spared_voter: bool,
     /// Its fullness. It is negative for a job that wants the fullest node.
     load: i128,
@@ -166,6 +168,7 @@ impl Ledger {
         Rank {
             trust,
             had_last_attempt: last_failed_node(job) == Some(row.id),
+            lacks_artifacts: job.spec.fields.preferred_node().is_some_and(|node| *node != row.id),
             is_spared_voter: spared_voters.contains(&row.id),
             load,
             failures_in_a_row: row.failure_streak(queue).map_or(0, |streak| streak.failures),

@@ -74,6 +74,7 @@ impl Ledger {
         if let Some(params) = given.params() {
             spec.set_params(params.clone());
         }
+        spec.fields.extend(given.trigger_file().cloned().map(field::TriggerFile));
 
         let options = spec.options.get_or_insert_default();
         options.idempotency_key = given.key().map(|(key, _)| key.clone());

@@ -103,7 +103,7 @@ pub(crate) async fn download(api: &Api, request: &Request) -> HandlerResult {
 
     secrets::check_download(api, &request.caller, &run, &job, file).await?;
     let content = if file.is_outside() {
-        api.backend.large_kept_file(run.id, file.clone()).await.map_err(conflict)?
+        api.backend.large_kept_file(run.id, job.clone(), file.clone()).await.map_err(conflict)?
     } else {
         stream::iter(pieces(api, file)).boxed()
     };

@@ -17,9 +17,11 @@ use relais_protocol::jobs::spec::JobSpec;
 use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::Record;
 use relais_protocol::schedules::schedule::Schedule;
+use relais_protocol::time::UnixMs;
 use relais_protocol::workflows::workflow::RunChange;
 use relais_spec::json;
 use relais_workflow::definition::params;
+use relais_workflow::links::same_work::params_of;
 use relais_workflow::run::rounds::{self, Plan, PlanError, Reason, Repetition, Wish};
 use relais_workflow::trials::{self, RepeatedCommit};
 use serde::{Deserialize, Serialize};
@@ -265,9 +267,22 @@ fn is_done_by_another(api: &Api, schedule: &Schedule, run: &Job) -> Option<bool>
     let time = run.role().scheduled()?.time;
     let workflow = definition(api, &schedule.job).ok()?;
     let params = params::carried_over(&workflow.params, &params::stored(&run.spec)).ok()?;
+    if run.state.name() == StateName::Succeeded {
+        return Some(false);
+    }
+
+    // An earlier file with the same name is another delivery, but a later one may have replaced this one.
+    if run.spec.fields.trigger_file().is_some() {
+        let ledger = api.backend.ledger();
+        let mut later = ledger.runs_for(schedule.name.as_str(), time..=UnixMs(u64::MAX)).filter(|(id, _)| *id > run.id);
+        return Some(later.any(|(id, other)| {
+            let counts = other.state == StateName::Succeeded || !other.state.is_terminal();
+            counts && params_of(&ledger, &workflow, id).as_ref() == Some(&params)
+        }));
+    }
 
     let work = Work { schedule, workflow: &workflow, params: &params, repeats_successes: false };
-    Some(run.state.name() != StateName::Succeeded && work.is_covered_at(api, &timetable_of(schedule).ok()?, time))
+    Some(work.is_covered_at(api, &timetable_of(schedule).ok()?, time))
 }
 
 /// Commits the next round of a run. Also returns the warnings that its preview would have.

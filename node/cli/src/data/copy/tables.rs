@@ -37,7 +37,16 @@ pub(super) struct TableOptions {
     /// Skip this source column. Can be repeated
     #[arg(long, value_name = "NAME", requires = "into")]
     skip_column: Vec<String>,
-    /// The file format (csv, ndjson, parquet or xlsx), or a format option such as `sheet=Prices`. Can be repeated [default: based
+    /// Fill this column with a constant in every row. Can be repeated
+    #[arg(long, value_name = "NAME=VALUE", requires = "into", value_parser = constant)]
+    add_column: Vec<(String, String)>,
+    /// Fill this column with the name of each row's file
+    #[arg(long, value_name = "NAME", requires = "into")]
+    file_name_column: Option<String>,
+    /// Fill this column with the time of the load
+    #[arg(long, value_name = "NAME", requires = "into")]
+    load_time_column: Option<String>,
+    /// The file format (csv, json, ndjson, parquet or xlsx), or a format option such as `sheet=Prices`. Can be repeated [default: based
     /// on the file extension]
     #[arg(long, value_name = "TYPE|FIELD=VALUE")]
     format: Vec<String>,
@@ -73,6 +82,11 @@ fn renaming(text: &str) -> Result<(String, String), &'static str> {
     let (old, new) =
         text.rsplit_once('=').ok_or("use OLD=NEW, where OLD is the source column and NEW is the target column")?;
     Ok((old.to_owned(), new.to_owned()))
+}
+
+fn constant(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text.split_once('=').ok_or("use NAME=VALUE, like region=eu")?;
+    Ok((name.to_owned(), value.to_owned()))
 }
 
 impl TableOptions {
@@ -111,6 +125,14 @@ impl TableOptions {
         let renamed = self.rename_column.iter().map(|(old, new)| (old, Some(new)));
         for (old, new) in renamed.chain(self.skip_column.iter().map(|name| (name, None))) {
             payload.set_member(&to.columns, old, Some(json!(new)));
+        }
+        for (name, value) in &self.add_column {
+            payload.set_member(&to.add_columns, name, Some(json!(value)));
+        }
+        for (column, source) in [(&self.file_name_column, "file_name"), (&self.load_time_column, "load_time")] {
+            if let Some(name) = column {
+                payload.set_member(&to.add_columns, name, Some(json!({"from": source})));
+            }
         }
         for setting in &self.format {
             let (field, value) = setting.split_once('=').unwrap_or((format.r#type.name(), setting));
@@ -155,6 +177,10 @@ mod tests {
         assert_eq!(
             payload("copy --into t --upsert a,b --rename-column Nr=a --skip-column note")["to"],
             json!({"table": "t", "upsert": ["a", "b"], "columns": {"Nr": "a", "note": null}})
+        );
+        assert_eq!(
+            payload("copy --into t --add-column url=a=b --file-name-column file --load-time-column at")["to"]["add_columns"],
+            json!({"url": "a=b", "file": {"from": "file_name"}, "at": {"from": "load_time"}})
         );
     }
 }

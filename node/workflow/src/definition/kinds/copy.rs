@@ -33,6 +33,7 @@ impl Kind for Copy {
             ["from", "include" | "exclude", _] => Expressions::Free(Place::Pattern),
             ["from", "modified", "since" | "until"] | ["from", "since", "after"] => Expressions::Free(Place::Text),
             ["cursor", "name"] => Expressions::Free(Place::Text),
+            ["to", "add_columns", _] => Expressions::Free(Place::Text),
             ["from", "params", _, ..] => Expressions::Free(Place::Json),
             ["from", "query"] => Expressions::Free(Place::Sql),
             _ => Expressions::NONE,

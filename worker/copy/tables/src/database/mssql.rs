@@ -12,6 +12,7 @@ mod load;
 mod messages;
 mod read_ahead;
 mod round_trip;
+mod second_read;
 mod statements;
 mod stream;
 mod types;
@@ -25,15 +26,10 @@ use isolation::Isolation;
 use read_ahead::Outbox;
 use relais_formats::statement::Dialect;
 use relais_formats::{DatabaseServer, Export, Relation};
+use second_read::Digest;
 use std::collections::{BTreeMap, BTreeSet};
 use tiberius::QueryItem;
 use types::{Definition, SqlType};
-
-const NO_SNAPSHOTS: &str = "snapshot isolation is off for this database, so rows that changed during the export may be \
-    missing or duplicated; ask a database administrator to run ALTER DATABASE CURRENT SET ALLOW_SNAPSHOT_ISOLATION ON";
-const SNAPSHOT_REJECTED: &str = "the data was read without a snapshot, because the source includes a linked server, a \
-    memory-optimized table, or a second database that has snapshot isolation turned off; rows that changed during the \
-    export may be missing or duplicated";
 
 pub(super) struct Mssql {
     client: Client,
@@ -46,6 +42,8 @@ pub(super) struct Mssql {
     first_open_version: Option<Result<u64>>,
     /// Set while the session reads for an export.
     isolation: Option<Isolation>,
+    /// Whether the export reads a snapshot.
+    has_snapshot: bool,
     warnings: BTreeSet<&'static str>,
     is_in_script_transaction: bool,
 }
@@ -59,6 +57,7 @@ impl Mssql {
             stages: load::Stages::default(),
             first_open_version: None,
             isolation: None,
+            has_snapshot: false,
             warnings: BTreeSet::new(),
             is_in_script_transaction: false,
         })
@@ -69,7 +68,7 @@ impl Mssql {
         let (Some(current), Some(error)) = (self.isolation, self.client.last_error) else { return Ok(false) };
         let Some(weaker) = current.after(error) else { return Ok(false) };
         self.isolation = Some(weaker);
-        self.warnings.insert(SNAPSHOT_REJECTED);
+        self.has_snapshot = false;
         self.execute(&format!("IF @@TRANCOUNT > 0 ROLLBACK; {}", weaker.begin()))?;
         Ok(true)
     }
@@ -163,15 +162,10 @@ impl Session for Mssql {
 
         let has = |setting| format!("sys.databases WHERE name = DB_NAME() AND {setting} = 1");
         // An export is one statement, so both options give it a consistent view. More sources accept this one.
-        let isolation = if self.has_rows(&has("is_read_committed_snapshot_on"))? {
-            Isolation::ReadCommitted
-        } else if self.has_rows(&has("snapshot_isolation_state"))? {
-            Isolation::Snapshot
-        } else {
-            // A stricter level would stop the application's writes for the whole export.
-            self.warnings.insert(NO_SNAPSHOTS);
-            Isolation::ReadCommitted
-        };
+        let has_statement_snapshots = self.has_rows(&has("is_read_committed_snapshot_on"))?;
+        let needs_level = !has_statement_snapshots && self.has_rows(&has("snapshot_isolation_state"))?;
+        let isolation = if needs_level { Isolation::Snapshot } else { Isolation::ReadCommitted };
+        self.has_snapshot = has_statement_snapshots || needs_level;
         self.isolation = Some(isolation);
         self.execute(isolation.begin())
     }
@@ -209,8 +203,6 @@ impl Session for Mssql {
             ));
         }
 
-        // A row that changes during the export gets a higher version, so the next run reads it.
-        self.warnings.remove(NO_SNAPSHOTS);
         self.first_open_version.clone().transpose()
     }
 
@@ -226,6 +218,30 @@ impl Session for Mssql {
                 return ended;
             }
         }
+    }
+
+    fn read_one_state(
+        &mut self,
+        query: &str,
+        columns: &[Column],
+        each: &mut dyn FnMut(&Row) -> Result<()>,
+    ) -> Result<()> {
+        // The source may still reject the snapshot, so the digest is needed in any case.
+        let mut first = Digest::default();
+        self.read(query, columns, &mut |row| {
+            first.add(row);
+            each(row)
+        })?;
+        if self.has_snapshot {
+            return Ok(());
+        }
+
+        let mut second = Digest::default();
+        self.read(query, columns, &mut |row| {
+            second.add(row);
+            Ok(())
+        })?;
+        first.confirm(&second)
     }
 
     fn all_of(&mut self, table: &[String]) -> Result<String> {

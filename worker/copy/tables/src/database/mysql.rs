@@ -202,6 +202,14 @@ impl Session for Mysql {
         self.about(table, query)
     }
 
+    fn columns_without_default(&mut self, table: &[String]) -> Result<Vec<String>> {
+        // MariaDB shows a missing default as the word NULL, and quotes a default that is text.
+        let query = "SELECT column_name FROM information_schema.columns \
+            WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ? AND is_nullable = 'YES' \
+            AND (column_default IS NULL OR (column_default = 'NULL' AND VERSION() LIKE '%MariaDB%'))";
+        self.about(table, query)
+    }
+
     fn cascades(&mut self, table: &[String]) -> Result<Vec<String>> {
         let query = "SELECT CONCAT(constraint_name, ' of ', table_name) FROM information_schema.referential_constraints \
             WHERE unique_constraint_schema = COALESCE(?, DATABASE()) AND referenced_table_name = ? \

@@ -241,6 +241,15 @@ impl Session for Postgres {
         ))
     }
 
+    fn columns_without_default(&mut self, table: &[String]) -> Result<Vec<String>> {
+        // A domain can have a default, and a view passes on the defaults of its table.
+        self.texts(&format!(
+            "SELECT attname FROM pg_attribute JOIN pg_class ON pg_class.oid = attrelid JOIN pg_type ON pg_type.oid = atttypid \
+             WHERE attrelid = {} AND relkind IN ('r', 'p') AND NOT atthasdef AND NOT attnotnull AND typdefault IS NULL",
+            self.class(table)
+        ))
+    }
+
     fn cascades(&mut self, table: &[String]) -> Result<Vec<String>> {
         self.texts(&format!(
             "WITH RECURSIVE parts(id) AS (SELECT {}::oid UNION SELECT inhrelid FROM pg_inherits, parts, pg_class \

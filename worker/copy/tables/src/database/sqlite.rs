@@ -124,6 +124,10 @@ impl Session for Sqlite {
         self.names("SELECT name FROM pragma_table_info(?1, ?2) WHERE pk > 0", table)
     }
 
+    fn columns_without_default(&mut self, table: &[String]) -> Result<Vec<String>> {
+        self.names("SELECT name FROM pragma_table_info(?1, ?2) WHERE dflt_value IS NULL", table)
+    }
+
     fn cascades(&mut self, table: &[String]) -> Result<Vec<String>> {
         let query = "SELECT other.name || '.' || link.\"from\" \
             FROM sqlite_schema AS other, pragma_foreign_key_list(other.name, ?2) AS link \

@@ -32,7 +32,7 @@ pub(super) fn wider(known: &Type, new: Type) -> Type {
 }
 
 fn kind(text: &str, format: &Format) -> Type {
-    let is_json = format.kind == FileType::Ndjson;
+    let is_json = matches!(format.kind, FileType::Json | FileType::Ndjson);
     if is_json && text.starts_with('"') {
         return time(text.trim_matches('"'), format);
     }

@@ -85,6 +85,28 @@ impl Lines {
         Ok(&self.text[self.start..][..length])
     }
 
+    /// Returns the text that is decoded but not read yet, for a format whose rows aren't lines.
+    pub(super) fn pending(&self) -> &str {
+        &self.text[self.start..]
+    }
+
+    /// Reads this many bytes of the pending text.
+    pub(super) fn take(&mut self, length: usize) -> &str {
+        let taken = &self.text[self.start..][..length];
+        self.start += length;
+        self.number += taken.matches('\n').count() as u64;
+        taken
+    }
+
+    /// Decodes more text. Returns `false` at the end of the file.
+    pub(super) fn extend(&mut self) -> Result<bool> {
+        let has_more = self.rest != Rest::Nothing;
+        if has_more {
+            self.decode()?;
+        }
+        Ok(has_more)
+    }
+
     /// Decodes the next line, and returns its length.
     fn find(&mut self) -> Result<usize> {
         let mut length = 0;

@@ -90,7 +90,7 @@ fn date(text: &str, pattern: &str, kind: &Type, zone: Option<&TimeZone>, out: &m
     match to_iso(text, pattern) {
         Some(iso) => in_zone(&iso, kind, zone, out),
         // The name of a folder can have a date of ISO 8601, whatever the files have.
-        None if !pattern.starts_with("%Y-") && Moment::parse(text).is_some() => in_zone(text, kind, zone, out),
+        None if !pattern.starts_with("%Y-%d") && Moment::parse(text).is_some() => in_zone(text, kind, zone, out),
         None => Err("does not match `format.date`"),
     }
 }

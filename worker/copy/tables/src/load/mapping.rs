@@ -3,7 +3,7 @@
 use crate::database::{Session, Target};
 use crate::error::{Error, Result};
 use crate::row::{self, Column, Row, Type};
-use relais_formats::Load;
+use relais_formats::{Added, Load};
 use std::collections::BTreeMap;
 
 pub(crate) struct Mapping {
@@ -15,6 +15,8 @@ pub(crate) struct Mapping {
     renamed: BTreeMap<String, String>,
     /// The columns of the key of an upsert, by their names in the table.
     pub(crate) key: Vec<String>,
+    /// The columns that get their values from the load, by their names in the table.
+    pub(super) added: Vec<(Column, Added)>,
     /// The number of columns that the table does not compute itself.
     writable_columns: usize,
 }
@@ -32,7 +34,14 @@ impl Mapping {
         }
         let key = load.upsert.iter().map(|name| Ok(row::find(&columns, name)?.name.clone())).collect::<Result<_>>()?;
         let writable_columns = columns.iter().filter(|column| column.kind != Type::LeftOut).count();
-        Ok(Self { table: session.quote_table(&load.table), accepted, renamed, key, writable_columns })
+        let added = load.added.iter().map(|(name, value)| Ok((row::find(&columns, name)?.clone(), value.clone())));
+        let added = added.collect::<Result<_>>()?;
+        Ok(Self { table: session.quote_table(&load.table), accepted, renamed, key, added, writable_columns })
+    }
+
+    /// Returns whether the load supplies the values of a column.
+    pub(super) fn adds(&self, column: &Column) -> bool {
+        column.kind != Type::LeftOut && self.added.iter().any(|(added, _)| added.name == *self.in_table(column))
     }
 
     /// Returns whether the table has a column of the source, or the load leaves it out.
@@ -95,7 +104,7 @@ impl Mapping {
         values
     }
 
-    fn in_table<'a>(&'a self, column: &'a Column) -> &'a String {
+    pub(super) fn in_table<'a>(&'a self, column: &'a Column) -> &'a String {
         self.renamed.get(&column.name).unwrap_or(&column.name)
     }
 

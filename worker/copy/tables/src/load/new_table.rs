@@ -1,6 +1,6 @@
 //! Creates the table of a load from the columns of its source.
 
-use super::{Mapping, guessed_keys};
+use super::{Mapping, added, guessed_keys};
 use crate::database::{Login, Session};
 use crate::error::{Error, Result};
 use crate::format;
@@ -52,6 +52,8 @@ impl NewTable {
         }
 
         let mut columns = self.in_table(columns)?;
+        columns.extend(self.load.added.iter().map(|(name, value)| added::new_column(name, value)));
+        row::check_unique(&columns)?;
         if format.kind != FileType::Parquet {
             guessed_keys::keep_apart(&mut columns, &self.load.upsert)?;
         }

@@ -24,7 +24,7 @@ fn a_reader_exports_a_table_and_follows_a_cursor() {
     let export = |folder: &Folder| Copy::new(&reader, &folder.end()).set("from.table", "t").set("to.format", "csv");
 
     let whole = Folder::new();
-    assert!(export(&whole).set("from.split.column", "id").run().ok().warning().contains("snapshot isolation is off"));
+    assert_eq!(export(&whole).run().ok().warning(), "");
     assert_eq!(ids(&whole), [1, 2]);
 
     let increments = Folder::new();

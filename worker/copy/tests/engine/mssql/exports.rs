@@ -73,7 +73,7 @@ fn a_query_that_begins_with_with_is_split_and_continued() {
 
 #[test]
 #[ignore = "needs SQL Server"]
-fn an_export_warns_only_if_the_database_has_no_snapshots() {
+fn a_quiet_table_is_exported_with_and_without_snapshots() {
     let database = mssql();
     let folder = Folder::new();
     database.tsql("CREATE TABLE t (id int); INSERT INTO t VALUES (1)");
@@ -83,6 +83,7 @@ fn an_export_warns_only_if_the_database_has_no_snapshots() {
     // Babelfish can't switch its snapshots off.
     if !is_babelfish() {
         database.tsql("ALTER DATABASE CURRENT SET ALLOW_SNAPSHOT_ISOLATION OFF");
-        assert!(export().warning().to_lowercase().contains("snapshot"));
+        assert_eq!(export().warning(), "");
+        assert_eq!(folder.read("a.csv"), "id\n1\n");
     }
 }

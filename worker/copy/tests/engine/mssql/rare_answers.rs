@@ -70,7 +70,7 @@ fn an_export_falls_back_to_the_isolation_level_that_its_source_accepts() {
     const SNAPSHOT: &[&str] = &["snapshot_isolation_state"];
     for (disliked, number) in [("SNAPSHOT", 3_952), ("SNAPSHOT", 7_420), ("BEGIN TRANSACTION", 41_368)] {
         let (ended, file) = export(&picky_source(SNAPSHOT, disliked, error(number)), |copy| copy);
-        assert!(ended.ok().warning().contains("without a snapshot"));
+        assert_eq!(ended.ok().warning(), "");
         assert_eq!(file, "v\na\n");
     }
 
@@ -79,6 +79,31 @@ fn an_export_falls_back_to_the_isolation_level_that_its_source_accepts() {
 
     let both = &["snapshot_isolation_state", "is_read_committed_snapshot_on"];
     assert_eq!(export(&picky_source(both, "SNAPSHOT", error(3_952)), |copy| copy).0.ok().warning(), "");
+}
+
+#[test]
+fn an_export_without_a_snapshot_fails_only_if_its_rows_change() {
+    let source = |options: &'static [&str], is_busy: bool| {
+        let reads = Mutex::new(0);
+        mock::start("nvarchar", move |request| {
+            if !request.contains(QUERY) {
+                return if options.iter().any(|option| request.contains(option)) { text("a") } else { Vec::new() };
+            }
+            *reads.lock() += 1;
+            if is_busy && *reads.lock() > 1 { Vec::new() } else { text("a") }
+        })
+    };
+
+    let (ended, file) = export(&source(&[], true), |copy| copy);
+    ended.fails(1, "ALLOW_SNAPSHOT_ISOLATION");
+    assert_eq!(file, "");
+
+    for (options, is_busy, allows_inexact) in
+        [(&[][..], false, false), (&[], true, true), (&["is_read_committed_snapshot_on"], true, false)]
+    {
+        let (ended, file) = export(&source(options, is_busy), |copy| copy.set("to.allow_inexact", allows_inexact));
+        assert_eq!((ended.ok().warning(), file.as_str()), ("", "v\na\n"));
+    }
 }
 
 #[test]
