@@ -150,11 +150,11 @@ groups:
           next_step: "Run `relais schedules show {{ $labels.schedule }}`, then `relais logs ID`."
 
       - alert: RelaisScheduleFallsBehind
-        expr: max by (schedule) (relais_schedule_status{job="relais", status=~"skipping|missed|waiting|cancelled|incomplete"})
+        expr: max by (schedule) (relais_schedule_status{job="relais", status=~"missed|incomplete"})
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "Schedule {{ $labels.schedule }} has skipped, missed, cancelled or waiting runs, or is missing a secret, connection or channel"
+          summary: "Schedule {{ $labels.schedule }} has missed runs, or is missing a secret, connection or channel"
           description: "No run failed, but the scheduled work isn't getting done."
           next_step: "Run `relais schedules show {{ $labels.schedule }}`, then `relais explain ID`."
 

@@ -86,7 +86,7 @@ tests:
     input_series:
       - {series: 'relais_schedule_status{job="relais", instance="a", schedule="bills", status="failing"}', values: '1x80'}
       - {series: 'relais_schedule_status{job="relais", instance="b", schedule="bills", status="failing"}', values: '1x80'}
-      - {series: 'relais_schedule_status{job="relais", instance="a", schedule="sync", status="skipping"}', values: '1x80'}
+      - {series: 'relais_schedule_status{job="relais", instance="a", schedule="sync", status="missed"}', values: '1x80'}
       - {series: 'relais_schedule_status{job="relais", instance="a", schedule="fine", status="ok"}', values: '1x80'}
       - {series: 'relais_alerts_undelivered{job="relais", instance="a"}', values: '2x80'}
     alert_rule_test:
@@ -103,7 +103,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, schedule: sync}
             exp_annotations:
-              summary: "Schedule sync has skipped, missed, cancelled or waiting runs, or is missing a secret, connection or channel"
+              summary: "Schedule sync has missed runs, or is missing a secret, connection or channel"
               description: "No run failed, but the scheduled work isn't getting done."
               next_step: "Run `relais schedules show sync`, then `relais explain ID`."
       - eval_time: 11m

@@ -120,6 +120,11 @@ pub enum Feature {
     FileVersions,
     /// Without an artifact store, a large artifact stays on the node that made it.
     NodeArtifacts,
+    /// A workflow or a schedule can be renamed, and the alert about a rollback stays open until a deploy succeeds.
+    SafeDeploys,
+    /// Schedules without a success, expiring credentials and stuck queues have alerts. The definitions of a queue share their
+    /// messages, and only the cluster's channels hear about a broken channel.
+    Checkups,
 }
 
 impl Feature {
@@ -166,7 +171,9 @@ impl Feature {
             | Self::OperateRole
             | Self::ClosedAccess
             | Self::FileVersions
-            | Self::NodeArtifacts => 10,
+            | Self::NodeArtifacts
+            | Self::SafeDeploys
+            | Self::Checkups => 10,
         }
     }
 

@@ -443,6 +443,8 @@ pub enum Call {
     KeptStore(crate::workflows::artifacts::StoreUse),
     /// Asks about the large artifacts that nodes hold.
     Artifacts(crate::workflows::artifacts::ArtifactCall),
+    /// Asks a node for the problems that only it can see.
+    Checkup,
 }
 
 /// A fault that a failover drill injects into a node.
@@ -555,6 +557,8 @@ pub enum Reply {
     OutputStored(Vec<u8>),
     /// To `Artifacts`.
     Artifacts(crate::workflows::artifacts::ArtifactAnswer),
+    /// To `Checkup`.
+    Checkup(NodeCheckup),
 }
 
 /// The parts of an attempt that its order does not have.
@@ -585,6 +589,17 @@ pub struct NodeCertificates {
     pub trusted: Vec<[u8; 32]>,
     /// The CAs whose key it has.
     pub keys: Vec<[u8; 32]>,
+}
+
+/// The credentials that will stop working for a node's clients or peers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeCheckup {
+    /// When the certificate from `--http-tls` expires, if it should have been replaced by now.
+    pub own_certificate_ends: Option<UnixMs>,
+    /// The same for the certificates that the node renews itself.
+    pub cluster_certificate_ends: Option<UnixMs>,
+    /// The API tokens that expire soon, and that clients have sent since the last call.
+    pub tokens_in_use: Vec<u64>,
 }
 
 /// A summary of a node's journal.

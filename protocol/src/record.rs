@@ -318,6 +318,13 @@ pub enum Record {
     StartNow(JobId),
     /// Gives a waiting job another priority.
     PrioritySet(JobId, u8),
+    /// Gives a workflow or a schedule another name. Its old name continues to refer to it.
+    ScheduleRenamed {
+        /// The current name.
+        from: ScheduleName,
+        /// The new name.
+        to: ScheduleName,
+    },
 }
 
 /// The longer lease that 0.8.0 gives a long-running attempt. A worker of that version keeps running the attempt until it expires.
@@ -383,6 +390,8 @@ impl Record {
         let of_variant = match self {
             Self::DocumentChanged(change) => change.id.kind.feature(),
             Self::TokenCreated(token) => token.feature(),
+            Self::ScheduleRenamed { .. } => Some(Feature::SafeDeploys),
+            Self::AlertCondition(_, kind, _) => kind.feature(),
             Self::Merge(merge) => merge.rows.iter().fold(None, |newest, row| match row {
                 MergeRow::Document(row) => Feature::newer(newest, row.id.kind.feature()),
                 MergeRow::Token(row) => Feature::newer(newest, row.token.feature()),
@@ -445,7 +454,6 @@ impl Record {
             | Self::ServiceRolledBack(..)
             | Self::AlertsDismissed { .. }
             | Self::Silenced(..)
-            | Self::AlertCondition(..)
             | Self::Cleanup(..)
             | Self::Wait(..)
             | Self::RunFollowed { .. }

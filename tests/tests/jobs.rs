@@ -1,7 +1,8 @@
 //! Jobs, queues, schedules, retries, groups, external workers and webhooks on clusters of real processes.
 
 mod alert_defaults;
-mod alert_list;
+pub(crate) mod alert_list;
+mod alert_logins;
 mod alert_receivers;
 mod alert_refusals;
 mod alert_sources;

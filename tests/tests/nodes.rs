@@ -3,6 +3,7 @@
 mod addresses;
 mod backup;
 mod certificates;
+mod checkup;
 mod clock;
 mod closed_access;
 mod copies;

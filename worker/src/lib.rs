@@ -9,6 +9,7 @@
 pub mod actor;
 pub mod control_groups;
 pub mod core;
+pub mod entra;
 pub mod executor;
 pub mod http_client;
 pub mod lease;

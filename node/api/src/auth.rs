@@ -115,7 +115,16 @@ pub(crate) fn hash_of(token: &str) -> [u8; 32] {
 /// The status of the token with this hash, from this node's ledger. All API tokens are compared, each in constant time.
 pub(crate) fn local_token_status(api: &Api, hash: Option<[u8; 32]>) -> TokenStatus {
     let now = api.backend.now();
-    let first = token_status_in(&api.tokens.read(api, false), hash, now);
+    let first = {
+        let tokens = api.tokens.read(api, false);
+        let status = token_status_in(&tokens, hash, now);
+        let used =
+            status.details.as_ref().and_then(|details| tokens.iter().find(|token| Some(token.id) == details.token));
+        if let Some(token) = used.filter(|token| token.expires_soon(now)) {
+            api.backend.note_expiring_token(token.id);
+        }
+        status
+    };
     // A token that seems invalid may be newer than the cache.
     if first.token.is_some() || (hash.is_none() && first.any_token) {
         return first;

@@ -353,6 +353,8 @@ pub trait Backend: Send + Sync + 'static {
         node: NodeId,
         options: RemoveOptions,
     ) -> BoxFuture<'static, Result<Option<PathBuf>, OperationFailed>>;
+    /// Notes that a request used a token that expires soon.
+    fn note_expiring_token(&self, _id: u64) {}
     /// The certificate authority, and the certificates of all nodes. Asks each node.
     fn certificates(&self) -> BoxFuture<'static, CertificateStatus>;
     /// Begins to replace the certificate authority, unless that is under way.

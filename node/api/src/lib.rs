@@ -22,6 +22,7 @@
 //! Handlers don't decide what happens to jobs: they commit records through the backend, and show what is in the ledger.
 
 pub mod backend;
+pub mod error_line;
 pub mod exposition;
 pub mod large_work;
 mod resources;

@@ -30,3 +30,6 @@ pub struct Findings {
     /// The secrets, connections and channels that the cluster must have already.
     pub assumed: BTreeSet<DocumentId>,
 }
+
+/// The key with which the document of a workflow or a schedule gives its previous name.
+pub const RENAMED_FROM: &str = "renamed_from";

@@ -18,8 +18,19 @@ use serde_json::value::RawValue;
 use std::ops::RangeInclusive;
 
 /// The fields of a response that a client may send back, although it can't set them. They are ignored.
-pub const READ_ONLY: [&str; 10] =
-    ["name", "deploy", "rolled_back", "status", "lacks", "healthy", "instances", "channels", "project", "warnings"];
+pub const READ_ONLY: [&str; 11] = [
+    "name",
+    "deploy",
+    "rolled_back",
+    "status",
+    "lacks",
+    "healthy",
+    "instances",
+    "channels",
+    "project",
+    "project_deploy",
+    "warnings",
+];
 const HOUR_MS: u64 = 3_600_000;
 /// With the other defaults, a program has 90 s to report that it is ready, as under systemd.
 const NOTIFY_START_PERIOD_MS: u64 = 75_000;

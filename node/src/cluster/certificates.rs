@@ -9,6 +9,7 @@
 //! The node's key stays the same: the cluster knows the node by it.
 
 mod authority;
+mod expiry;
 mod http;
 
 pub(crate) use http::http_names;
@@ -29,7 +30,7 @@ use relais_transport::JOIN_ANSWER_BYTES_MAX;
 use relais_transport::JoinServer;
 use relais_transport::identity::{HttpCert, Identity, IdentityError, NodeCert, Validity};
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,6 +42,8 @@ pub(crate) struct Certificates {
     replica: Arc<Replica>,
     /// The names of the HTTP API, without the IP addresses of the machine.
     http_names: BTreeSet<String>,
+    /// The certificate from `--http-tls`, which the HTTP API serves instead of the cluster's.
+    own_file: Option<PathBuf>,
     /// The certificate of the HTTP API.
     http: Mutex<Option<HttpCert>>,
     retries: Mutex<Retries>,
@@ -95,6 +98,7 @@ impl Certificates {
         clocks: Arc<Clocks>,
         replica: Arc<Replica>,
         http_names: BTreeSet<String>,
+        own_file: Option<PathBuf>,
     ) -> Arc<Self> {
         let http = Mutex::new(HttpCert::load(&node.folders.identity()));
         Arc::new(Self {
@@ -103,6 +107,7 @@ impl Certificates {
             clocks,
             replica,
             http_names,
+            own_file,
             http,
             retries: Mutex::default(),
             change: tokio::sync::Mutex::default(),
@@ -278,9 +283,15 @@ impl Certificates {
             issuer.map_or([0; 32], |ca| ca.sha256())
         };
         let until = Validity::of(&identity.certificate.0).map_or(UnixMs(0), |validity| validity.until);
+        // The issuer is always that of the cluster's certificate, since a rotation of the CA waits for it.
+        let served = self.validity_of_own_file();
         NodeCertificates {
             node: (until, issuer(&identity.certificate.0)),
-            http: self.http.lock().as_ref().map(|http| (http.validity.until, issuer(&http.certificate))),
+            http: self
+                .http
+                .lock()
+                .as_ref()
+                .map(|http| (served.unwrap_or(http.validity).until, issuer(&http.certificate))),
             trusted: identity.trusted().map(|ca| ca.sha256()).collect(),
             keys: identity.trusted().filter(|ca| ca.can_sign()).map(|ca| ca.sha256()).collect(),
         }
@@ -288,8 +299,7 @@ impl Certificates {
 
     /// Adds the metrics of this node's certificates.
     pub(crate) fn write_metrics(&self, page: &mut Page) {
-        let (own, ca) = (self.own(), self.identity().ca.clone());
-        let ca = Validity::of(ca.certificate()).map_or(UnixMs(0), |validity| validity.until);
+        let (own, ca) = (self.own(), self.authority_ends());
         let all = [("node", Some(own.node.0)), ("http", own.http.map(|(until, _)| until)), ("authority", Some(ca))];
         let help = "Expiry time of the node, HTTP API and cluster CA certificates, in seconds since the Unix epoch.";
         page.gauges("relais_certificate_expiry_time_seconds", help, |row| {

@@ -179,7 +179,7 @@ pub(crate) async fn input(
                 shard_count: spec.shards(),
                 submitted_at,
                 run: job.spec.run().cloned(),
-                work: step_copies::work_of(job),
+                work: step_copies::work_of(&node.ledger.read(), job),
                 ..CopyTask::default()
             };
 
@@ -227,15 +227,15 @@ fn add_run_files(
     copy: &mut CopyTask,
 ) -> Result<(), String> {
     let source = || node.ledger.read();
-    *copy.inbox = inbox_task(&source, versions, job, spec)?;
-
-    let End::Connection { name, path } = &spec.from else { return Ok(()) };
-    let path = copy.expand(path);
-    if spec.mode == Mode::Move {
-        *copy.readings = read_files(&source, versions, job, name, &path)?;
-    } else if spec.export().is_none() && !spec.dry_run {
-        copy.records_reading = is_removed_later(&source, versions, job, name, &path)?;
+    if let End::Connection { name, path } = &spec.from {
+        let path = copy.expand(path);
+        if spec.mode == Mode::Move {
+            *copy.readings = read_files(&source, versions, job, name, &path)?;
+        } else if spec.export().is_none() && !spec.dry_run {
+            copy.records_reading = is_removed_later(&source, versions, job, name, &path)?;
+        }
     }
+    *copy.inbox = inbox_task(&source, versions, job, spec, copy.records_reading)?;
     Ok(())
 }
 

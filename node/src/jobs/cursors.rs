@@ -33,13 +33,13 @@ pub(crate) async fn discover(node: Arc<Node>) {
 pub(crate) fn job_before(node: &Node, versions: &Versions, job: &Job, spec: &CopySpec) -> Option<JobId> {
     let source = || node.ledger.read();
     let name = cursors::name_of(&source, versions, job, spec)?;
-    let definition_of = |job: &Job| {
-        let run = job.role().step().map(|step| &step.run).or(job.role().scheduled());
-        run.map(|run| run.schedule.clone())
-    };
     let turn = |job: &Job| (job.attempts.last().map(|attempt| attempt.started_at), job.id);
 
     let ledger = node.ledger.read();
+    let definition_of = |job: &Job| {
+        let run = job.role().step().map(|step| &step.run).or(job.role().scheduled());
+        run.map(|run| ledger.current_name(&run.schedule).to_owned())
+    };
     let running = ledger
         .nodes()
         .flat_map(|row| ledger.running_on(row.id))

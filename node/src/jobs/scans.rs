@@ -138,7 +138,7 @@ fn arrival_id(workflow: &str) -> DocumentId {
 
 /// Returns when a scan of a workflow last found a new file.
 pub(crate) fn last_arrival(ledger: &Ledger, workflow: &str) -> Option<UnixMs> {
-    ledger.document(&arrival_id(workflow)).map(|(row, _)| row.updated_at)
+    ledger.document(&arrival_id(ledger.first_name(workflow))).map(|(row, _)| row.updated_at)
 }
 
 /// Returns the changes with which a scan records what it found. Their contents are placeholders.
@@ -175,6 +175,10 @@ pub(crate) fn may_start(job: &Job, record: &Record) -> bool {
     expected().as_ref() == Some(record)
 }
 
+fn is_filed(ledger: &Ledger, run: JobId) -> bool {
+    ledger.job(run).is_some_and(|run| relais_workflow::has_filed(ledger, &run))
+}
+
 /// Starts the runs for what a scan has found, and adds their files to the list `seen`.
 pub(crate) async fn start_runs(
     node: &Node,
@@ -191,7 +195,18 @@ pub(crate) async fn start_runs(
     };
     let has_versions = Feature::FileVersions.is_in(node.ledger.read().rules());
     for file @ NewFile { path, hash, .. } in &found.files {
-        match propose(trigger(watch, &scan, file, has_versions, new_job_id(&node.clock))?).await? {
+        let mut delivery = file.clone();
+        let outcome = loop {
+            let outcome = propose(trigger(watch, &scan, &delivery, has_versions, new_job_id(&node.clock))?).await?;
+            match outcome {
+                // That run took the file away, so somebody has put it back.
+                Some(Outcome::Submitted { id, deduplicated: true, .. }) if is_filed(&node.ledger.read(), id) => {
+                    delivery.hash = format!("{hash}/{id}");
+                }
+                outcome => break outcome,
+            }
+        };
+        match outcome {
             Some(Outcome::Submitted { .. }) => seen.extend([hash, "\n"]),
             // The file waits for a later scan.
             Some(Outcome::Refused(Refusal::Overlaps(_))) => break,

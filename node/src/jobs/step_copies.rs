@@ -39,8 +39,8 @@ pub(crate) fn files(ledger: &Ledger, job: &Job, spec: &CopySpec, task: &CopyTask
 }
 
 /// Returns a text that all runs of a schedule share, or all runs of a step's item.
-pub(crate) fn work_of(job: &Job) -> Option<String> {
+pub(crate) fn work_of(ledger: &Ledger, job: &Job) -> Option<String> {
     let step = job.role().step().map(|step| &step.name);
     let item = item_of(job).map(|(_, item)| item);
-    Some(serde_json::json!([job.spec.run()?.schedule, step, item]).to_string())
+    Some(serde_json::json!([ledger.first_name(&job.spec.run()?.schedule), step, item]).to_string())
 }

@@ -4,7 +4,7 @@
 //! committed. Each channel gets its messages one at a time and in order, so a recovery never arrives before its failure, and a
 //! dead channel holds up no other. [`watch`] reports what the ledger can't see itself.
 
-mod error_line;
+pub(crate) mod checkup;
 mod formats;
 mod losses;
 pub(crate) mod lost_majority;

@@ -243,6 +243,10 @@ impl Backend for ApiBackend {
         self.try_on_runtime(OperationFailed::Unavailable, self.0.removal.clone().remove(node, options))
     }
 
+    fn note_expiring_token(&self, id: u64) {
+        self.0.checkup.note_expiring_token(id);
+    }
+
     fn certificates(&self) -> BoxFuture<'static, CertificateStatus> {
         let certificates = self.0.certificates.clone();
         self.on_runtime(async move { certificates.status().await })

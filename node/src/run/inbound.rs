@@ -269,6 +269,7 @@ impl Services {
             Call::Retire => self.removal.clone().retire_here().await,
             Call::RemovedNodes => self.removal.removed_reply(),
             Call::Certificates => Reply::Certificates(Box::new(self.certificates.own())),
+            Call::Checkup => Reply::Checkup(self.checkup.own()),
             Call::RotateCa => Node::reply(self.certificates.rotate_here().await.map(|()| Reply::RotatingCa)),
         }
     }

@@ -36,6 +36,7 @@ use crate::jobs::progress::Progress;
 use crate::jobs::secrets::Secrets;
 use crate::jobs::{artifact_transfers, instances};
 use crate::operations::alerts;
+use crate::operations::alerts::checkup::Checkup;
 use crate::operations::backup::Backups;
 use crate::operations::status::Status;
 use parking_lot::Mutex;
@@ -73,6 +74,7 @@ pub(crate) struct Services {
     pub backups: Arc<Backups>,
     pub duplicate_guard: Arc<DuplicateGuard>,
     pub certificates: Arc<Certificates>,
+    pub checkup: Arc<Checkup>,
 }
 
 /// The parts that services are made from, beside the node.
@@ -92,6 +94,8 @@ pub(crate) struct ServicesParts {
     pub reserve: Arc<DiskReserve>,
     /// The names in the certificate of the HTTP API.
     pub http_names: BTreeSet<String>,
+    /// The certificate from `--http-tls`.
+    pub own_certificate: Option<std::path::PathBuf>,
 }
 
 impl Services {
@@ -107,8 +111,15 @@ impl Services {
         let client = DispatcherClient::new(node.clone(), shortages.clone(), replica.clone(), lost_journals.clone());
         let handover = Handover::new(node.clone(), client.clone());
         let keys = SecretKeys::new(node.clone());
-        let certificates =
-            Certificates::new(node.clone(), client.clone(), clocks.clone(), replica.clone(), parts.http_names);
+        let certificates = Certificates::new(
+            node.clone(),
+            client.clone(),
+            clocks.clone(),
+            replica.clone(),
+            parts.http_names,
+            parts.own_certificate,
+        );
+        let checkup = Checkup::new(node.clone(), certificates.clone());
         let voters = Voters::new(node.clone(), keys.clone(), certificates.clone());
         let departure = Departure::new(node.clone(), handover.clone());
         let removal = Removal::new(node.clone(), client.clone(), handover.clone(), voters.clone(), departure.clone());
@@ -148,6 +159,7 @@ impl Services {
             backups: Backups::new(node.clone(), client.clone(), shortages.clone(), keys.clone()),
             duplicate_guard: DuplicateGuard::new(node.clone(), parts.is_moved),
             certificates,
+            checkup,
             node,
             shortages,
             reserve: parts.reserve,

@@ -164,10 +164,21 @@ fn create_services(
 
     let shelf = Shelf::new(node.folders.artifacts(), config.max_artifacts, space_to_leave(config));
     let http_names = http_names(config, &node.name);
+    let own_certificate = http::own_certificate(config);
     let seed = entropy::random_u64();
     Ok(Services::new(
         node,
-        ServicesParts { dir, is_moved, output, shelf, seed, min_free: config.min_free, reserve, http_names },
+        ServicesParts {
+            dir,
+            is_moved,
+            output,
+            shelf,
+            seed,
+            min_free: config.min_free,
+            reserve,
+            http_names,
+            own_certificate,
+        },
     ))
 }
 

@@ -14,7 +14,7 @@ use relais_protocol::ids::DispatcherTerm;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-fn dispatcher_tasks(services: &Services) -> [(&'static str, BoxFuture<'static, ()>); 11] {
+fn dispatcher_tasks(services: &Services) -> [(&'static str, BoxFuture<'static, ()>); 12] {
     let node = || services.node.clone();
     let client = || services.client.clone();
     let secrets = &services.inputs.secrets;
@@ -30,6 +30,7 @@ fn dispatcher_tasks(services: &Services) -> [(&'static str, BoxFuture<'static, (
         ("scans", scans::submit_when_due(node()).boxed()),
         ("alerts", alerts::deliver(node(), secrets.keys.clone()).boxed()),
         ("alert watch", alerts::watch::run(node(), client()).boxed()),
+        ("checkup", services.checkup.clone().run().boxed()),
         (
             "webhooks",
             webhooks::deliver(node(), client(), services.replica.clone(), deliveries, secrets.clone()).boxed(),

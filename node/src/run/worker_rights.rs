@@ -65,6 +65,7 @@ impl WorkerRights<'_> {
             | Call::Heartbeat(_)
             | Call::Retire
             | Call::Certificates
+            | Call::Checkup
             | Call::RotateCa
             | Call::ExchangeKeys(_)
             | Call::RotateKey

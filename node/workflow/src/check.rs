@@ -11,6 +11,7 @@ mod comparisons;
 mod cursors;
 mod expressions;
 mod fields;
+mod folders;
 mod links;
 mod other_tools;
 mod params;
@@ -141,6 +142,7 @@ fn check_hazards(workflow: &Workflow, written: &Written, errors: &mut FieldError
     approvals::check(workflow, &conditions, errors);
     placeholders::check(&workflow.steps, errors);
     cursors::check_hazards(workflow, errors);
+    folders::check(workflow, errors);
     starts::check_literal_params(&written.on, errors);
 }
 

@@ -43,3 +43,4 @@ pub use run::versions::Versions;
 
 #[cfg(test)]
 mod tests;
+pub use run::filed::has_filed;

@@ -283,10 +283,16 @@ fn wrong_values(given: &Json, other: &Workflow) -> Vec<String> {
 }
 
 /// Checks some workflows against each other. A workflow that is not among them may come later, so it gives only a warning.
+/// `renames` has the current name for each former one.
 #[must_use]
-pub fn check(workflows: &[&Workflow]) -> Vec<Finding> {
-    let graph =
+pub fn check(workflows: &[&Workflow], renames: &BTreeMap<String, String>) -> Vec<Finding> {
+    let mut graph =
         Graph(workflows.iter().map(|workflow| (workflow.name.as_str(), (*workflow, mentions(workflow)))).collect());
+    for mention in graph.0.values_mut().flat_map(|(_, mentions)| mentions) {
+        if let Some(current) = renames.get(&mention.other) {
+            mention.other.clone_from(current);
+        }
+    }
 
     let mut findings = Vec::new();
     for (own, mentions) in graph.0.values() {

@@ -22,7 +22,7 @@ pub(crate) mod wait_job;
 pub(crate) mod work;
 
 mod artifacts;
-mod filed;
+pub(crate) mod filed;
 mod long_numbers;
 mod masked;
 mod merges;

@@ -1,10 +1,10 @@
 //! Channels: the places where alerts go. The API checks their settings with this module, and the dispatcher reads them with it.
 
 use crate::description::types::{self, integer, one_or_more, or_secret, plain, texts};
-use crate::record;
 use crate::request::parse_url;
-use crate::written::syntax::{Syntax, custom, unchecked};
+use crate::written::syntax::{Syntax, custom, name, parsed, unchecked};
 use crate::written::{Input, Invalid, Parsed, Record, Templated};
+use crate::{path, record};
 use lettre::message::Mailbox;
 use lettre::transport::smtp::client::Certificate;
 use relais_protocol::access::document::SecretRef;
@@ -38,6 +38,15 @@ record! {
         user: Templated<String> = custom(types::text(), text).only_for(EMAIL),
         /// The password to log in with.
         password: Templated<String> = credential().only_for(EMAIL),
+        /// The tenant ID of a service principal that logs in to Microsoft 365.
+        tenant_id: Templated<String> = name().only_for(EMAIL),
+        /// The service principal's client ID.
+        client_id: Templated<String> = name().only_for(EMAIL),
+        /// The service principal's client secret.
+        client_secret: Templated<String> = credential().only_for(EMAIL),
+        /// The URL used to authenticate the service principal.
+        login_endpoint: Templated<String> =
+            parsed(types::text(), path::endpoint).or(path::ENTRA_ENDPOINT.to_owned()).only_for(EMAIL),
         /// The URL that receives the messages.
         url: Templated<Address> =
             custom(or_secret(types::text()), address).only_for(&["slack", "teams", "webhook", "pagerduty"]),
@@ -95,12 +104,22 @@ pub struct Email {
     pub tls: Tls,
     /// A certificate authority to trust besides those of the machine, or the server's own certificate, as PEM.
     pub ca: Option<String>,
-    /// The user, and the secret with the password.
-    pub login: Option<(String, String)>,
+    /// How to log in.
+    pub login: Option<MailLogin>,
     /// The sender.
     pub from: Mailbox,
     /// The recipients.
     pub to: Vec<Mailbox>,
+}
+
+/// The login to a mail server.
+pub struct MailLogin {
+    /// The user, or the mailbox as which a service principal sends.
+    pub user: String,
+    /// The secret with the password or the client secret.
+    pub secret: String,
+    /// For a service principal: its token URL and its client ID.
+    pub principal: Option<(String, String)>,
 }
 
 /// How a connection to a mail server is encrypted.
@@ -213,19 +232,36 @@ fn email(fields: &ChannelFields) -> Parsed<Channel> {
         Tls::Off => 25,
     };
 
-    let half_missing = "is missing; logging in requires both `user` and `password`";
-    let login = match (fields.user.optional()?, fields.password.optional()?) {
-        (None, None) => None,
-        (Some(_), Some(_)) if tls == Tls::Off => {
-            return Err(fields.tls.invalid("is `off`, so the password would be sent unencrypted"));
-        }
-        (Some(user), Some(password)) => Some((user, password)),
-        (Some(_), None) => return Err(fields.password.invalid(half_missing)),
-        (None, Some(_)) => return Err(fields.user.invalid(half_missing)),
-    };
+    let login = login(fields)?;
+    if login.is_some() && tls == Tls::Off {
+        return Err(fields.tls.invalid("is `off`, so the password or token would be sent unencrypted"));
+    }
 
     let (ca, from, to) = (fields.ca.optional()?, fields.from.get()?, fields.to.get()?);
     Ok(Channel::Email(Box::new(Email { host, port: port.unwrap_or(usual_port), tls, ca, login, from, to })))
+}
+
+fn login(fields: &ChannelFields) -> Parsed<Option<MailLogin>> {
+    let (user, password) = (fields.user.optional()?, fields.password.optional()?);
+    let of_principal: [&Input; 4] =
+        [&fields.tenant_id, &fields.client_id, &fields.client_secret, &fields.login_endpoint];
+    if of_principal.into_iter().any(Input::is_given) {
+        if password.is_some() {
+            return Err(fields.password.invalid("can't be combined with a service principal; remove one of them"));
+        }
+        let token_url = path::token_url(&fields.login_endpoint.get()?, &fields.tenant_id.get()?);
+        let principal = Some((token_url, fields.client_id.get()?));
+        let user = user.map_or_else(|| fields.from.get().map(|from| from.email.to_string()), Ok)?;
+        return Ok(Some(MailLogin { user, secret: fields.client_secret.get()?, principal }));
+    }
+
+    let half_missing = "is missing; logging in requires both `user` and `password`";
+    match (user, password) {
+        (None, None) => Ok(None),
+        (Some(user), Some(secret)) => Ok(Some(MailLogin { user, secret, principal: None })),
+        (Some(_), None) => Err(fields.password.invalid(half_missing)),
+        (None, Some(_)) => Err(fields.user.invalid(half_missing)),
+    }
 }
 
 impl Channel {
@@ -275,7 +311,7 @@ impl Channel {
         let (url, own) = match self {
             Self::Slack(secret) | Self::Teams(secret) => (None, Some(secret)),
             Self::Webhook { url, secret } => (Some(url), secret.as_ref()),
-            Self::Email(email) => (None, email.login.as_ref().map(|(_, password)| password)),
+            Self::Email(email) => (None, email.login.as_ref().map(|login| &login.secret)),
             Self::PagerDuty { url, routing_key } => (Some(url), Some(routing_key)),
         };
         let of_url = if let Some(Address::Secret(secret)) = url { Some(secret) } else { None };
@@ -309,6 +345,7 @@ mod tests {
             (mail("password", json!("hunter2")), "/password"),
             (mail("user", json!("a")), "/password"),
             (mail("to", json!(["b@example.org\r\nBcc: c@example.org"])), "/to"),
+            (mail("tenant_id", json!("contoso")), "/client_id"),
             (mail("to", json!([])), "/to"),
             (mail("host", json!("smtp:25")), "/host"),
             (mail("port", json!(0)), "/port"),

@@ -295,7 +295,7 @@ fn azure(fields: &ConnectionFields) -> Parsed<Service> {
 
 fn service_principal(fields: &ConnectionFields) -> Parsed<ServicePrincipal> {
     Ok(ServicePrincipal {
-        token_url: format!("{}/{}/oauth2/v2.0/token", fields.login_endpoint.get()?, fields.tenant_id.get()?),
+        token_url: crate::path::token_url(&fields.login_endpoint.get()?, &fields.tenant_id.get()?),
         client_id: fields.client_id.get()?,
         client_secret: fields.client_secret.get()?,
     })

@@ -76,7 +76,11 @@ impl Filter {
         self.since.and_then(time).unwrap_or(UnixMs(0))..self.until.and_then(time).unwrap_or(UnixMs(u64::MAX))
     }
 
-    pub(crate) fn read(fields: &FilterFields) -> Parsed<Self> {
+    /// Reads the fields.
+    ///
+    /// # Errors
+    /// If one is invalid, or still has an expression.
+    pub fn read(fields: &FilterFields) -> Parsed<Self> {
         let (since, until) = fields.modified.read()?;
         Ok(Self { include: fields.include.get()?, exclude: fields.exclude.get()?, since, until })
     }

@@ -64,7 +64,7 @@ pub use noop::NoopPayload;
 pub use path::check_name;
 pub use payload::{Payload, PayloadFields, pin_window};
 pub use reading::{
-    CopyReading, FilingTask, InboxDelivery, InboxTask, KnownFile, ListReading, READING_VARIABLE, Readings,
+    CopyReading, EarlierRead, FilingTask, InboxDelivery, InboxTask, KnownFile, ListReading, READING_VARIABLE, Readings,
 };
 pub use receipt::{ReceiptCheck, SQL_RECEIPT_DAYS};
 pub use request::{Body, FORM, HttpPayload, RequestFields, ResultForm, parse_url};

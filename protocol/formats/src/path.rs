@@ -71,6 +71,13 @@ pub(crate) fn url(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
+/// Where service principals log in, except in national clouds.
+pub(crate) const ENTRA_ENDPOINT: &str = "https://login.microsoftonline.com";
+
+pub(crate) fn token_url(login_endpoint: &str, tenant_id: &str) -> String {
+    format!("{login_endpoint}/{tenant_id}/oauth2/v2.0/token")
+}
+
 /// Parses a URL that paths are appended to. It drops a slash at the end.
 pub(crate) fn endpoint(text: &str) -> Result<String, String> {
     if text.contains(['?', '#']) {

@@ -51,7 +51,7 @@ pub struct KnownFile {
     pub version: String,
 }
 
-/// What a copy must know if its run's file trigger has `done` or `failed`.
+/// What a copy must know if its run takes files out of their directory.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct InboxTask {
     /// The file that started the run. The copy must not read another version, because that one gets its own run.
@@ -62,13 +62,13 @@ pub struct InboxTask {
     pub filing: Option<FilingTask>,
 }
 
-/// How a load recognises the file that started its run.
+/// How a load recognises the files that earlier runs loaded.
 #[derive(Clone, Serialize, Deserialize)]
 pub struct InboxDelivery {
     /// Identifies the step's history of loaded files.
     pub key: String,
-    /// The file's path in the inbox.
-    pub path: String,
+    /// The original path of the file that started the run. A retry may read that file elsewhere.
+    pub path: Option<String>,
     /// Whether somebody is deliberately repeating a load that succeeded.
     pub is_repeated: bool,
 }
@@ -82,9 +82,22 @@ pub struct FilingTask {
     pub spare_folder: String,
     /// The file's size, if an earlier attempt may have moved the file.
     pub moved_size: Option<u64>,
+    /// Set if the file must not be filed as done once it has changed, because this round didn't read it again.
+    pub read_earlier: Option<EarlierRead>,
+}
+
+/// A step that read a run's file in an earlier round.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct EarlierRead {
+    /// The step's name.
+    pub step: String,
+    /// The version that the file had when that round filed it.
+    pub version: String,
 }
 
 impl FilingTask {
     /// The member of the step's result that contains the file's new path.
     pub const PATH: &str = "path";
+    /// The member that contains the file's version at that path.
+    pub const VERSION: &str = "version";
 }

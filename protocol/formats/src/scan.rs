@@ -108,7 +108,7 @@ pub struct ScanResult {
 }
 
 /// One version of a file.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct NewFile {
     /// Its path below the root of the connection.
     pub path: String,

@@ -34,6 +34,16 @@ pub struct Token {
 }
 
 impl Token {
+    /// Returns whether it is in the last week of its life, or in the last quarter if that is shorter. A login, or a token that
+    /// was made for a few days, is meant to expire.
+    #[must_use]
+    pub fn expires_soon(&self, now: UnixMs) -> bool {
+        const WEEK_MS: u64 = 7 * 24 * 3_600_000;
+        let Some(end) = self.expires_at.filter(|_| self.fields.person().is_none()) else { return false };
+        let lifetime_ms = end.since(self.created_at);
+        lifetime_ms > WEEK_MS && end.since(now) < WEEK_MS.min(lifetime_ms / 4)
+    }
+
     /// Returns its grants. There is at least one.
     #[must_use]
     pub fn grants(&self) -> Vec<Grant> {

@@ -36,9 +36,22 @@ pub enum Subject {
     Workflow(String),
     /// The service with this name.
     Service(String),
+    /// The certificates of the node with this name, or the cluster's [authority](Self::AUTHORITY).
+    Certificate(String),
+    /// The API token with this id.
+    Token(String),
 }
 
 impl Subject {
+    /// Names the certificate authority. No node's name contains a space.
+    pub const AUTHORITY: &str = "certificate authority";
+
+    /// Returns whether it is a part of the cluster itself, which no queue owns.
+    #[must_use]
+    pub fn is_of_cluster(&self) -> bool {
+        !matches!(self, Self::Schedule(_) | Self::Workflow(_) | Self::Service(_) | Self::Job { .. } | Self::Queue(_))
+    }
+
     /// Returns the word for its type.
     #[must_use]
     pub fn kind(&self) -> &'static str {
@@ -52,6 +65,8 @@ impl Subject {
             Self::Majority => "majority",
             Self::Backup => "backup",
             Self::Channel(_) => "channel",
+            Self::Certificate(_) => "certificate",
+            Self::Token(_) => "token",
         }
     }
 
@@ -61,6 +76,7 @@ impl Subject {
         match self {
             Self::Schedule(name) | Self::Job { name, .. } | Self::Queue(name) => Some(name),
             Self::Node(name) | Self::Channel(name) | Self::Workflow(name) | Self::Service(name) => Some(name),
+            Self::Certificate(name) | Self::Token(name) => Some(name),
             Self::Majority | Self::Backup => None,
         }
     }

@@ -20,6 +20,7 @@ impl AlertState {
             (WorkKind::Fitness | WorkKind::Drain, _) => format!("node show {}", subject.name()?),
             (WorkKind::Duplicates, _) => format!("show {}", self.alert.cause.job?),
             (WorkKind::Worker, _) => "workers".to_owned(),
+            (WorkKind::StuckJobs, _) => format!("jobs --queue {} --state queued", subject.name()?),
             (WorkKind::MissedRuns, _) => match (subject, self.failed_times.first().zip(self.failed_times.last())) {
                 (Subject::Schedule(name), Some((first, _))) => format!("schedules trigger {name} --time {first}"),
                 // Unlike `relais run`, a backfill uses the parameters of the schedule.
@@ -61,6 +62,8 @@ fn arguments_to_show(subject: &Subject) -> String {
         Subject::Service(name) => format!("services show {name}"),
         Subject::Queue(queue) | Subject::Job { queue, .. } => format!("jobs --queue {queue} --state failed,expired"),
         Subject::Node(_) | Subject::Backup => "cluster status".to_owned(),
+        Subject::Certificate(_) => "doctor".to_owned(),
+        Subject::Token(_) => "token list".to_owned(),
         Subject::Majority => "cluster failovers".to_owned(),
         Subject::Channel(name) => format!("channels test {name}"),
     }

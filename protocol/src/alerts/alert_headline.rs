@@ -69,6 +69,14 @@ impl AlertState {
             (WorkKind::MissedRuns, _) => format!("{owner} missed {} runs", current.count),
             (WorkKind::Drain, AlertEvent::Recovered) => format!("{owner} is no longer drained"),
             (WorkKind::Drain, _) => format!("{owner} has been drained for more than a day"),
+            (WorkKind::Rollback, AlertEvent::Recovered) => format!("{owner} is running what was last deployed"),
+            (WorkKind::Rollback, _) => format!("{work} failed and was rolled back"),
+            (WorkKind::NoSuccess, AlertEvent::Recovered) => format!("{owner} is succeeding again"),
+            (WorkKind::NoSuccess, _) => format!("{owner} isn't succeeding"),
+            (WorkKind::Expiry, AlertEvent::Recovered) => format!("{work} was replaced"),
+            (WorkKind::Expiry, _) => format!("{work} needs to be replaced"),
+            (WorkKind::StuckJobs, AlertEvent::Recovered) => format!("{work} are no longer stuck"),
+            (WorkKind::StuckJobs, _) => format!("{work} can't start"),
             (_, event @ AlertEvent::Waiting) if let Some(params) = &self.facts.params => {
                 format!("{work} {} ({params})", predicate(event))
             }
@@ -102,7 +110,12 @@ impl AlertState {
             (WorkKind::Follower, _) => format!("the start of {owner}"),
             (WorkKind::Duplicates, _) if self.alert.count == 1 => "an at-most-once job".to_owned(),
             (WorkKind::Duplicates, _) => format!("{} at-most-once jobs", self.alert.count),
+            (WorkKind::Rollback, _) => format!("the deploy of {owner}"),
+            (WorkKind::StuckJobs, _) => format!("jobs in {owner}"),
+            (WorkKind::Expiry, Subject::Certificate(name)) if name == Subject::AUTHORITY => format!("the {name}"),
+            (WorkKind::Expiry, Subject::Certificate(node)) => format!("the certificate of node {node}"),
             (WorkKind::Subject | WorkKind::ScheduledRuns | WorkKind::Approval | WorkKind::Fitness, _) => owner,
+            (WorkKind::NoSuccess | WorkKind::Expiry, _) => owner,
         };
         self.work.step.as_ref().map_or(whole.clone(), |step| format!("step {step} of {whole}"))
     }

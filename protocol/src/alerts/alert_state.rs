@@ -2,6 +2,7 @@
 
 use crate::alerts::alert::{Alert, AlertEvent, Cause, Subject};
 use crate::alerts::alert_jobs::JobsWithoutSuccess;
+use crate::feature::Feature;
 use crate::ids::JobId;
 use crate::reason::StoredReason;
 use crate::time::UnixMs;
@@ -46,11 +47,19 @@ pub enum WorkKind {
     MissedRuns,
     /// A node that has been drained for a long time.
     Drain,
+    /// A service's deploy that was rolled back.
+    Rollback,
+    /// A schedule or a workflow without a `late` rule whose runs neither succeed nor fail.
+    NoSuccess,
+    /// A certificate or a token that expires soon.
+    Expiry,
+    /// The jobs of a queue that is paused, or for which there is no node.
+    StuckJobs,
 }
 
 impl WorkKind {
     /// The names that the API uses, in the order of the values.
-    pub const NAMES: [&str; 15] = [
+    pub const NAMES: [&str; 19] = [
         "subject",
         "scheduled_runs",
         "run",
@@ -66,7 +75,21 @@ impl WorkKind {
         "duplicates",
         "missed_runs",
         "drain",
+        "rollback",
+        "no_success",
+        "expiry",
+        "stuck_jobs",
     ];
+
+    /// Returns the feature that a replica needs to read it, unless the previous release has it.
+    #[must_use]
+    pub fn feature(self) -> Option<Feature> {
+        match self {
+            Self::Rollback => Some(Feature::SafeDeploys),
+            Self::NoSuccess | Self::Expiry | Self::StuckJobs => Some(Feature::Checkups),
+            _ => None,
+        }
+    }
 
     /// Returns the name that the API uses.
     #[must_use]
@@ -194,6 +217,12 @@ pub struct AlertState {
     /// Of an alert about jobs: the jobs that still have to succeed.
     #[serde(default, skip_serializing_if = "JobsWithoutSuccess::is_empty")]
     pub jobs: JobsWithoutSuccess,
+    /// The group in which it shares its messages with other definitions, like `queue/etl/ops`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub batch: Option<String>,
+    /// The id that it had before its subject was renamed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_id: Option<String>,
 }
 
 impl AlertState {
@@ -212,6 +241,8 @@ impl AlertState {
             to,
             told: Told::default(),
             jobs: JobsWithoutSuccess::default(),
+            batch: None,
+            first_id: None,
         }
     }
 
@@ -221,13 +252,19 @@ impl AlertState {
         self.work.alert_id(&self.alert.subject)
     }
 
+    /// Returns the key under which a receiver keeps its incident. Unlike the id, it survives a rename.
+    #[must_use]
+    pub fn key(&self) -> String {
+        self.first_id.clone().unwrap_or_else(|| self.id())
+    }
+
     /// Returns the group with which it shares its messages. The rules of 0.7.0 give each lost node a group of its own, and
     /// leave the node out of the facts.
     #[must_use]
     pub fn message_group(&self) -> String {
         match (&self.alert.subject, self.work.kind, &self.facts.node) {
             (Subject::Node(_), WorkKind::Subject, Some(_)) => LOST_NODES.to_owned(),
-            (subject, ..) => subject.group(),
+            (subject, ..) => self.batch.clone().unwrap_or_else(|| subject.group()),
         }
     }
 

@@ -363,4 +363,8 @@ fields! {
     pub TriggerFile(watch::FileVersion) as trigger_file, since FileVersions, of [Trigger JobSpec];
     /// Of a step: the node that holds most of the large artifacts that it receives.
     pub PreferredNode(NodeId) as preferred_node, since NodeArtifacts, of [JobSpec];
+    /// Of a workflow or a schedule that was renamed: the names that it has given up, oldest first.
+    pub FormerNames(Vec<String>) as former_names, since SafeDeploys, of [ScheduleRow];
+    /// Of a schedule's log: how long its slower successful runs have taken lately, in ms.
+    pub UsualDuration(u64) as usual_duration, since Checkups, of [FiringLog];
 }

@@ -21,7 +21,7 @@ const MARK_PREFIX: &str = "copy_success_";
 #[must_use]
 pub fn copy_mark_name(row: &ScheduleRow, payload: &str) -> String {
     let payload: Value = serde_json::from_str(payload).unwrap_or_default();
-    let identity = format!("{} {} {payload}", row.schedule.name, row.created_at.0);
+    let identity = format!("{} {} {payload}", row.first_name(), row.created_at.0);
     format!("{MARK_PREFIX}{:x}", xxh3_128(identity.as_bytes()))
 }
 

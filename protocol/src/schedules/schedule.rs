@@ -230,6 +230,26 @@ pub struct ScheduleRow {
     pub fields: Fields<of::ScheduleRow>,
 }
 
+impl ScheduleRow {
+    /// Returns the names that it has given up, oldest first. If it was renamed back, they include its current name.
+    #[must_use]
+    pub fn former_names(&self) -> &[String] {
+        self.fields.former_names().map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the name under which it was created. Keys that must survive a rename are derived from this one.
+    #[must_use]
+    pub fn first_name(&self) -> &str {
+        self.former_names().first().map_or(self.schedule.name.as_str(), String::as_str)
+    }
+
+    /// Returns its current name, followed by all others that refer to it.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        let current = self.schedule.name.as_str();
+        [current].into_iter().chain(self.former_names().iter().map(String::as_str).filter(move |name| *name != current))
+    }
+}
+
 /// The results of the scheduled times.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FiringLog {

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// The folder that a workflow watches.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Watch {
-    /// The name of the workflow.
+    /// The first name of its workflow, which a rename doesn't change.
     pub workflow: String,
     /// A scan, as a client would submit it.
     pub job: String,

@@ -26,7 +26,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
     ("DueSchedule", "time missed_runs"),
     ("Finish", "usage output_parts"),
     ("Firing", "time ended key_held"),
-    ("FiringLog", "health waiting last_successes"),
+    ("FiringLog", "health waiting last_successes usual_duration"),
     ("JobCheckpoint", "sealed_text"),
     ("JobCheckpointRow", "sealed_text"),
     ("JobOptions", "names_secrets"),
@@ -54,7 +54,7 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
         "Schedule",
         "alert every start_deadline random_delay skip_dates array project watch service healthy_for move_skipped",
     ),
-    ("ScheduleRow", "set_at deploys"),
+    ("ScheduleRow", "set_at deploys former_names"),
     ("ScheduleTriggered", "time params key backfill trigger_file"),
     ("SettingRow", "set_at"),
     (

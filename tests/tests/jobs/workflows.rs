@@ -3,6 +3,7 @@
 mod apply;
 mod copies;
 mod crontab;
+mod deploys;
 mod environments;
 mod every_node;
 mod failover;
@@ -15,6 +16,7 @@ mod memory;
 mod messages;
 mod node_artifacts;
 mod read_files;
+mod renames;
 mod runs;
 mod safe_defaults;
 mod scripts;

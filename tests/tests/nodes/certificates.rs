@@ -21,21 +21,21 @@ const STOP_LIMIT: Duration = Duration::from_secs(60);
 const LIMIT: Duration = Duration::from_secs(120);
 
 /// The wall clock of all nodes of a cluster.
-struct SharedClock(NamedTempFile);
+pub(super) struct SharedClock(NamedTempFile);
 
 impl SharedClock {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let clock = Self(NamedTempFile::new().expect("a file"));
         clock.set(0);
         clock
     }
 
     /// Sets the clocks this number of days ahead.
-    fn set(&self, days: u64) {
+    pub(super) fn set(&self, days: u64) {
         std::fs::write(self.0.path(), (days * DAY_MS).to_string()).expect("the clock's file can be written");
     }
 
-    fn env(&self, nodes: usize) -> Vec<(usize, &'static str, String)> {
+    pub(super) fn env(&self, nodes: usize) -> Vec<(usize, &'static str, String)> {
         (0..nodes).map(|node| (node, "RELAIS_TEST_CLOCK_FILE", self.0.path().display().to_string())).collect()
     }
 }

@@ -8,7 +8,7 @@ use crate::host;
 use crate::job::Job;
 use crate::report::Report;
 use crate::transfer::{Buffers, Transfer};
-use relais_formats::{CopySpec, CopyTask, End, Existing, FilingTask, Mode};
+use relais_formats::{CopySpec, CopyTask, End, Existing, Mode};
 use std::cell::RefCell;
 use std::path::Path;
 use std::time::Duration;
@@ -58,8 +58,10 @@ async fn copy(task: CopyTask, spec: CopySpec) -> Result<()> {
     if let Some(filing) = &task.inbox.filing {
         match filing::plan(filing, &ends).await? {
             Filing::MoveTo(path) => ends.target_path = path,
-            Filing::Filed(path) => return write_result(&Report::default(), &task, &spec, Some(&path)),
-            Filing::Gone => return write_result(&Report::default(), &task, &spec, None),
+            Filing::Filed(path) => {
+                return filing::write_result(Report::default().result(&task, &spec), &ends, Some(&path)).await;
+            }
+            Filing::Gone => return filing::write_result(Report::default().result(&task, &spec), &ends, None).await,
         }
     }
     let (checkpoint, report) = (&RefCell::new(checkpoint), &RefCell::new(Report::default()));
@@ -101,15 +103,10 @@ async fn copy(task: CopyTask, spec: CopySpec) -> Result<()> {
     let is_durable = result.is_ok() || (task.seen.is_some() && ends.target.flush().await.is_ok());
     let saved = if is_durable { job.save_seen(result.is_ok()) } else { Ok(()) };
     tell();
-    let new_path = (report.borrow().files.deleted > 0).then_some(ends.target_path.as_str());
-    result.and(saved).and(write_result(&report.borrow(), &task, &spec, new_path))
-}
-
-/// `new_path` is where the step that files a run's file has left it.
-fn write_result(report: &Report, task: &CopyTask, spec: &CopySpec, new_path: Option<&str>) -> Result<()> {
-    let mut result = report.result(task, spec);
-    if task.inbox.filing.is_some() {
-        result[FilingTask::PATH] = new_path.into();
+    let outcome = report.borrow().result(&task, &spec);
+    if result.is_ok() && task.inbox.filing.is_some() {
+        let new_path = (report.borrow().files.deleted > 0).then_some(ends.target_path.as_str());
+        return saved.and(filing::write_result(outcome, &ends, new_path).await);
     }
-    host::write(host::RESULT, &result).map_err(Error::scratch)
+    result.and(saved).and(host::write(host::RESULT, &outcome).map_err(Error::scratch))
 }

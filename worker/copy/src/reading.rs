@@ -9,7 +9,7 @@ use crate::seen::FILES_MAX;
 use crate::store::{Entry, as_folder, is_hidden};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use relais_formats::{
-    CopyReading, CopySpec, CopyTask, FilesSpec, KnownFile, ListReading, Payload, READING_VARIABLE, Readings,
+    CopyReading, CopySpec, CopyTask, FileType, FilesSpec, KnownFile, ListReading, Payload, READING_VARIABLE, Readings,
 };
 use relais_protocol::time::UnixMs;
 use std::cell::RefCell;
@@ -91,7 +91,9 @@ impl<'a> EarlierCopy<'a> {
 
     fn verdict(&self, file: &Entry) -> Option<bool> {
         let below = file.name.strip_prefix(&as_folder(&self.reading.path));
-        let takes = |name| self.spec.filter.takes(name) && !(self.spec.load().is_some() && is_hidden(name));
+        // A load ignores hidden files. That is right for `_SUCCESS`, but `_4.csv` has rows that nobody has loaded.
+        let is_marker = |name| self.spec.load().is_some() && is_hidden(name) && FileType::of(name).is_none();
+        let takes = |name| self.spec.filter.takes(name) && !is_marker(name);
         let is_too_old = file.modified.is_some_and(|time| time < self.since);
         if is_too_old || !below.is_none_or(takes) {
             return None;

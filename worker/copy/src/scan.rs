@@ -4,7 +4,7 @@ use crate::ends;
 use crate::error::{Error, Kind, Result};
 use crate::host;
 use crate::seen::{FILES_MAX, Seen, hash};
-use crate::store::{Entry, Source, Type, Visitor, as_folder, is_export_marker, is_marker};
+use crate::store::{BAD_ROWS, Entry, Source, Type, Visitor, as_folder, is_export_marker, is_marker, split};
 use relais_formats::{Connection, NewFile, Payload, SEEN_VARIABLE, ScanResult, ScanSpec, ScanTask};
 use relais_protocol::time::UnixMs;
 use relais_protocol::workflows::watch::FileVersion;
@@ -33,9 +33,8 @@ impl Visitor for Scan<'_> {
     }
 
     fn visit(&mut self, entry: Entry) -> Result<()> {
-        let Some(name) =
-            entry.name.strip_prefix(&self.folder).filter(|name| !is_marker(name) && !is_export_marker(name))
-        else {
+        let is_own_file = |name| is_marker(name) || is_export_marker(name) || split(name).1.starts_with(BAD_ROWS);
+        let Some(name) = entry.name.strip_prefix(&self.folder).filter(|name| !is_own_file(name)) else {
             return Ok(());
         };
         if entry.kind == Type::Unreadable && self.enters(&entry.name) {

@@ -197,6 +197,9 @@ pub(crate) fn short_hash(text: &str) -> String {
     format!("{:016x}", xxh3_64(text.as_bytes()))
 }
 
+/// How the names of the files with a load's bad rows begin.
+pub(crate) const BAD_ROWS: &str = "_bad-rows-";
+
 /// Returns whether a file is the empty one with which a copy tries an end.
 pub(crate) fn is_marker(name: &str) -> bool {
     let name = split(name).1.to_lowercase();

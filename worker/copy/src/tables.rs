@@ -19,6 +19,7 @@ use crate::ends::{self, FileEnd};
 use crate::error::{Error, Kind, Result};
 use crate::host;
 use crate::report::{Report, Stage};
+use crate::store::BAD_ROWS;
 use crate::store::{Proof, Store, as_folder, short_hash};
 use crate::transfer::{Buffers, Transfer};
 use relais_copy_tables::{LoadJob, Login, RowRange, StampCheck, Tally, Verification};
@@ -36,8 +37,6 @@ use tokio::signal::unix::Signal;
 const REPORT_INTERVAL: Duration = Duration::from_millis(250);
 /// A folder has this file while its parts may come from different runs.
 const INCOMPLETE: &str = "_INCOMPLETE";
-/// How the name of a file with bad rows begins. Readers of folders pass over names with an underscore.
-const BAD_ROWS: &str = "_bad-rows-";
 
 struct Attempt<'a> {
     task: &'a CopyTask,

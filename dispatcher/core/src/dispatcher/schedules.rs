@@ -184,7 +184,7 @@ impl Schedules {
             if let Some(next) = self.active.remove(name).and_then(|schedule| schedule.next) {
                 self.next.remove(&(next, name.clone()));
             }
-            if let Some((row, log)) = ledger.schedule(name) {
+            if let Some((row, log)) = ledger.schedule(name).filter(|(row, _)| row.schedule.name == *name) {
                 self.schedule(row, log);
             }
         }

@@ -29,11 +29,10 @@ async function prepare(node) {
   await put("check-health", { every: "1s", job: noop({ sleep: "20ms" }) });
   for (const name of names.slice(0, 12))
     await Promise.all([1, 2, 3].map(() => ask(node, `/v1/schedules/${name}:trigger`, { method: "POST" })));
-  await until("three sick schedules, each with some runs", async () => {
+  await until("two sick schedules, each with some runs", async () => {
     const { schedules } = await ask(node, "/v1/schedules?needs_attention=true");
     return (
-      schedules.map((one) => one.status).join() === "failing,skipping,late" &&
-      schedules.every((one) => one.runs.length >= 6)
+      schedules.map((one) => one.status).join() === "failing,late" && schedules.every((one) => one.runs.length >= 6)
     );
   });
 }

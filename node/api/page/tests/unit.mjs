@@ -436,7 +436,7 @@ const tests = {
     );
   },
   async linesOfOutputHaveLevelsAndColours() {
-    const { errorLine, levelOf, piecesOf, shown } = await server.ssrLoadModule("/src/live/log_text.ts");
+    const { levelOf, piecesOf, shown } = await server.ssrLoadModule("/src/live/log_text.ts");
     for (const [line, level] of [
       ["2026-12-24 10:00:00 INFO retrying after ERROR", "info"],
       ['{"time":1,"level":"error","msg":"no"}', "error"],
@@ -451,9 +451,6 @@ const tests = {
       { text: "<b>", classes: "ansi-red" },
       { text: "&", classes: "" },
     ]);
-    assert.equal(errorLine("ERROR no disk\ncleaned up\n", "cleaned up\n"), "ERROR no disk");
-    assert.equal(errorLine("bad amount\npaid\n", "bad amount\n"), "bad amount");
-    assert.equal(errorLine("INFO started\nno rows\n", "INFO started\n"), "no rows");
     assert.equal(shown("10 %\r20 %\r\u001b[32mdone\u001b[0m\r"), "done");
   },
 };

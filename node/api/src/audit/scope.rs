@@ -55,6 +55,7 @@ fn of_record(ledger: &Ledger, record: &Record) -> Option<Queues> {
         Record::ScheduleTriggered { name, .. }
         | Record::SchedulePaused { name, .. }
         | Record::ScheduleRemoved(name)
+        | Record::ScheduleRenamed { from: name, .. }
         | Record::ServiceRestarted(name)
         | Record::ServiceRolledBack(name, _) => of_schedule(ledger, name),
         Record::Cancel { job, .. }
@@ -96,6 +97,11 @@ fn of_subject(ledger: &Ledger, subject: &Subject) -> Option<Queues> {
         Subject::Schedule(name) | Subject::Workflow(name) | Subject::Service(name) => {
             of_schedule(ledger, &ScheduleName::parse(name).ok()?)
         }
-        Subject::Node(_) | Subject::Majority | Subject::Backup | Subject::Channel(_) => None,
+        Subject::Node(_)
+        | Subject::Majority
+        | Subject::Backup
+        | Subject::Channel(_)
+        | Subject::Certificate(_)
+        | Subject::Token(_) => None,
     }
 }

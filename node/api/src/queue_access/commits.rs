@@ -61,6 +61,7 @@ fn schedule_of(record: &Record) -> Option<&ScheduleName> {
         Record::ScheduleTriggered { name, .. }
         | Record::SchedulePaused { name, .. }
         | Record::ScheduleRemoved(name)
+        | Record::ScheduleRenamed { from: name, .. }
         | Record::ServiceRestarted(name)
         | Record::ServiceRolledBack(name, _) => Some(name),
         _ => None,

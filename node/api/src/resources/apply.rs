@@ -1,6 +1,7 @@
 //! `POST /v1/apply`: makes the cluster match the documents of a project. It checks everything first, and then changes all
 //! or nothing. [`export`] returns such documents.
 
+mod applied;
 mod ceilings;
 mod differences;
 mod documents;
@@ -8,12 +9,15 @@ pub(crate) mod environment;
 pub(crate) mod export;
 mod file_lists;
 mod kinds;
+mod objections;
 mod objects;
 pub(crate) mod offline;
 mod other_objects;
 mod owners;
 mod project_names;
 mod pruned;
+mod renames;
+mod revision;
 mod scopes;
 
 use crate::commit::wait_until_applied;
@@ -23,22 +27,27 @@ use crate::http::response::{HandlerResult, Response};
 use crate::resources::jobs::files::commit_with_files;
 use crate::resources::jobs::hidden::{NotRestored, ask_dispatcher};
 use crate::resources::jobs::stored_files::foreign_files;
+use crate::resources::project_deploys::ProjectDeploy;
 use crate::resources::workflows::links::{self, NewDefinition};
 use crate::{Api, audit, premises, read, resources::definitions, schema};
-use differences::Difference;
-use documents::Document;
+pub(crate) use applied::Applied;
+use applied::AppliedObject;
 use environment::Environments;
 use kinds::Kind;
 use objects::{Object, Planner};
-use other_objects::OtherObject;
 use owners::Ownership;
 use project_names::StoredProject;
 use relais_protocol::access::document::check_name;
+use relais_protocol::access::guard::Premise;
+use relais_protocol::alerts::alert::Subject;
+use relais_protocol::alerts::alert_state::WorkKind;
 use relais_protocol::codec;
 use relais_protocol::record::{BATCH_BYTES_MAX, Outcome, Record, Refusal};
+use relais_protocol::schedules::schedule::ScheduleName;
 use relais_spec::{Warning, json};
 use relais_workflow::Workflow;
-use serde::{Deserialize, Serialize};
+use revision::Revision;
+use serde::Deserialize;
 use serde_json::value::RawValue;
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
@@ -69,54 +78,22 @@ pub(crate) struct ApplyBody {
     #[schema(value_type = Option<Vec<schema::QueuePattern>>)]
     queues: Option<Vec<String>>,
     /// The documents to apply. Each document has a `workflow`, `service`, `schedule`, `queue`, `connection` or `channel` key,
-    /// whose value is the object's name. The other fields are the same as in a `PUT` request for that object.
+    /// whose value is the object's name. The other fields are the same as in a `PUT` request for that object. A workflow or a
+    /// schedule can also have `renamed_from`, with its previous name.
     #[schema(value_type = Vec<schema::Anything>, min_items = 1, max_items = 10000)]
     documents: Vec<Box<RawValue>>,
     /// Delete the project's objects that aren't in `documents`.
     prune: Option<bool>,
+    /// Prune definitions that are in use, replace an entire project, and change objects that belong to another project.
+    force: Option<bool>,
+    /// The Git commit of the documents, which is recorded with the project's deploy.
+    commit: Option<String>,
+    /// The `revision` of an earlier dry run. The request fails if the project has been deployed since.
+    revision: Option<String>,
     /// Treat warnings as errors.
     strict: Option<bool>,
     /// In a dry run, accept hashes of files that haven't been uploaded yet.
     files_unsent: Option<bool>,
-}
-
-/// What happened to each object or, in a dry run, what would happen.
-#[derive(Serialize, ToSchema)]
-pub(crate) struct Applied {
-    objects: Vec<AppliedObject>,
-    /// The project's existing objects that aren't in the request. Only reported if `prune` is not set.
-    other_objects: Vec<OtherObject>,
-    /// Warnings about possible mistakes.
-    warnings: Vec<Warning>,
-    dry_run: bool,
-}
-
-#[derive(Serialize, ToSchema)]
-struct AppliedObject {
-    kind: &'static str,
-    name: String,
-    #[schema(value_type = schema::ApplyAction)]
-    action: &'static str,
-    /// For an update: the values that changed.
-    differences: Vec<Difference>,
-    /// For an update: the `files` lists that changed. Each list is shown in full.
-    file_lists: Vec<Difference>,
-}
-
-impl AppliedObject {
-    fn of(object: &Object) -> Self {
-        let (action, differences) = match (&object.before, &object.after) {
-            _ if object.record.is_none() => ("unchanged", Vec::new()),
-            (Some(before), Some(after)) => ("update", differences::between(before, after)),
-            (None, _) => ("create", Vec::new()),
-            (_, None) => ("delete", Vec::new()),
-        };
-        let file_lists = match (&object.record, &object.before, &object.after) {
-            (Some(_), Some(before), Some(after)) => differences::of_file_lists(before, after),
-            _ => Vec::new(),
-        };
-        Self { kind: object.kind.as_str(), name: object.name.clone(), action, differences, file_lists }
-    }
 }
 
 pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
@@ -150,12 +127,23 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
 
     let stored = body.project.as_deref().map(|name| StoredProject::of(&api.backend.ledger(), &request.caller, name));
     stored.iter().try_for_each(StoredProject::check_name)?;
+    body.commit.as_deref().map_or(Ok(()), revision::check_commit)?;
+    let revision = body.project.as_deref().map(|project| Revision::of(api, project));
+    revision.iter().zip(&body.revision).try_for_each(|(stored, planned)| stored.require(planned))?;
+    let project_deploy = body.project.as_deref().and_then(|project| ProjectDeploy::of(&api.backend.ledger(), project));
 
     let mut problems = Vec::new();
     let ownership = Ownership { caller: &request.caller, project: body.project.as_deref(), declared };
     let texts = ownership.with_default_queue(&body.documents)?;
-    let documents = documents::read_all(texts.iter().map(AsRef::as_ref), &mut problems);
-    let named: BTreeSet<_> = documents.iter().map(|document| (document.kind.names(), document.name.clone())).collect();
+    let mut documents = documents::read_all(texts.iter().map(AsRef::as_ref), &mut problems);
+    let mut named = BTreeSet::new();
+    for document in &mut documents {
+        problems.extend(
+            renames::resolve(api, &request.caller, document).err().map(|problem| problem.at(&document.pointer)),
+        );
+        named.insert((document.kind.names(), document.name.clone()));
+        named.extend(document.renamed_from.as_ref().map(|name| (Kind::Schedule, name.to_string())));
+    }
     let owner = ownership.resolve(api, &documents, prunes)?;
     let of_owner = ownership.record(&api.backend.ledger(), &owner)?;
     let mut planner = Planner::new(api, request, body.project.clone(), owner).await?;
@@ -165,16 +153,19 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
     let of_pruned = pruned.iter_mut().flat_map(|object| object.warnings.drain(..));
     warnings.extend(of_pruned.map(|warning| Warning::new("/prune", warning.detail)));
     notes.extend(has_hidden.then(|| Warning::new("/prune", HIDDEN_OBJECTS)));
-    let mut workflows = Vec::new();
+    let (mut workflows, mut objections) = (Vec::new(), Vec::new());
     let needs_files = !dry_run || body.files_unsent != Some(true);
-    for Document { kind, pointer, name, fields } in documents {
-        match planner.plan(kind, name, fields).await {
+    for document in documents {
+        let (kind, pointer) = (document.kind, document.pointer.clone());
+        match planner.plan(document).await {
             Ok(object) if needs_files && object.lacks_file(api) => {
                 problems.push(Problem::from(Refusal::FileMissing).at(&pointer))
             }
             Ok(mut object) => {
                 warnings.extend(object.warnings.drain(..).map(|warning| warning.under(&pointer)));
                 notes.extend(object.notes.drain(..).map(|note| note.under(&pointer)));
+                objections
+                    .extend(objections::to_new_owner(&object, body.project.as_deref()).map(|one| one.under(&pointer)));
                 workflows.extend(object.workflow.take().map(|workflow| (workflow, pointer)));
                 objects.push(object);
             }
@@ -187,9 +178,15 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
         }
     }
     Problem::first_or_all(problems)?;
-    warnings.extend(check_links(api, request, &workflows, &pruned)?);
-    if let Some(project) = body.project.as_deref().filter(|_| !pruned.is_empty()) {
-        project_names::check_replacement(&api.backend.ledger(), &request.caller, project, &objects)?;
+    let of_links = check_links(api, request, &workflows, &objects, &pruned)?;
+    if let Some(project) = &body.project {
+        objections.extend(objections::to_pruning(&api.backend.ledger(), &request.caller, project, &objects, &pruned));
+    }
+    if body.force == Some(true) {
+        notes.extend(of_links.iter().filter(|warning| warning.pointer == "/prune").cloned());
+        warnings.extend(of_links.into_iter().filter(|warning| warning.pointer != "/prune"));
+    } else {
+        warnings.extend(objections::judge(objections, dry_run)?.into_iter().chain(of_links));
     }
     objects.extend(pruned);
     planner.check_totals(&objects)?;
@@ -217,10 +214,35 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
     let unpruned_project = body.project.as_deref().filter(|_| !prunes);
     let other_objects =
         unpruned_project.map(|name| other_objects::of(api, &request.caller, name, &named)).unwrap_or_default();
-    let applied =
-        Applied { objects: objects.iter().map(AppliedObject::of).collect(), other_objects, warnings, dry_run };
-    commit_objects(api, objects, of_environment.into_iter().chain(of_owner).collect(), dry_run).await?;
+    let applied = Applied {
+        objects: objects.iter().map(AppliedObject::of).collect(),
+        other_objects,
+        warnings,
+        dry_run,
+        revision: revision.as_ref().map_or("none", Revision::text).to_owned(),
+        project_deploy,
+    };
+
+    let has_changes = objects.iter().any(|object| object.record.is_some());
+    let of_deploy =
+        revision.as_ref().and_then(|revision| revision.record(api, &request.caller.name, body.commit, has_changes));
+    let further = [of_environment, of_owner, of_deploy].into_iter().flatten().chain(confirmed_rollbacks(api, &objects));
+    let (further, premise) = (further.collect(), revision.map(|revision| revision.premise));
+    if let Err(problem) = commit_objects(api, objects, further, premise, dry_run).await {
+        let newer =
+            body.project.as_deref().filter(|_| problem.status() == 409).map(|project| Revision::of(api, project));
+        newer.iter().try_for_each(|newer| newer.require(&applied.revision))?;
+        return Err(problem);
+    }
     Response::json(&applied)
+}
+
+/// Returns the records that close the alerts about rollbacks to what the documents now define. No deploy would do that.
+fn confirmed_rollbacks(api: &Api, objects: &[Object]) -> Vec<Record> {
+    let unchanged = objects.iter().filter(|object| object.kind == Kind::Service && object.record.is_none());
+    let subjects = unchanged.map(|object| Subject::Service(object.name.clone()));
+    let rolled_back = subjects.filter(|subject| api.backend.ledger().has_condition(subject, WorkKind::Rollback));
+    rolled_back.map(|subject| Record::AlertCondition(Box::new(subject), WorkKind::Rollback, None)).collect()
 }
 
 /// Each workflow comes with the pointer of its document.
@@ -228,23 +250,34 @@ fn check_links(
     api: &Api,
     request: &Request,
     workflows: &[(Workflow, String)],
+    planned: &[Object],
     pruned: &[Object],
 ) -> Result<Vec<Warning>, Problem> {
+    let names_of = |object: &Object| Some((object.renamed_from.as_ref()?.to_string(), object.name.clone()));
+    let renamed: Vec<_> = planned.iter().filter_map(names_of).collect();
     let new: Vec<_> =
         workflows.iter().map(|(definition, pointer)| NewDefinition { definition, pointer: pointer.clone() }).collect();
     let pruned: Vec<_> =
         pruned.iter().filter(|object| object.kind == Kind::Workflow).map(|object| object.name.as_str()).collect();
-    links::check(api, &request.caller, &new, &pruned)
+    links::check(api, &request.caller, &new, &pruned, &renamed)
 }
 
 async fn commit_objects(
     api: &Api,
     mut objects: Vec<Object>,
     further: Vec<Record>,
+    premise: Option<Premise>,
     dry_run: bool,
 ) -> Result<(), Problem> {
     objects.retain(|object| object.record.is_some());
-    let records: Vec<Record> = objects.iter_mut().filter_map(|object| object.record.take()).chain(further).collect();
+    let rename = |object: &Object| {
+        Some(Record::ScheduleRenamed {
+            from: object.renamed_from.clone()?,
+            to: ScheduleName::parse(&object.name).ok()?,
+        })
+    };
+    let mut records: Vec<Record> = objects.iter().filter_map(rename).collect();
+    records.extend(objects.iter_mut().filter_map(|object| object.record.take()).chain(further));
     if records.len() > CHANGES_MAX || codec::encoded_len(&records) > CHANGES_BYTES_MAX {
         let detail =
             "this would change more than 1000 objects or 512 KiB in one request; apply some of the files first";
@@ -254,7 +287,7 @@ async fn commit_objects(
         audit::nothing_changed();
         return Ok(());
     }
-    let allowed_if: Vec<_> = objects.iter_mut().flat_map(|object| object.premises.drain(..)).collect();
+    let allowed_if: Vec<_> = objects.iter_mut().flat_map(|object| object.premises.drain(..)).chain(premise).collect();
     let files: Vec<_> = objects.into_iter().flat_map(|object| object.files).collect();
     // The commit would leave out only the objects with such files, but all must change or none.
     if !foreign_files(api, &files).await?.is_empty() {

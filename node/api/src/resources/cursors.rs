@@ -130,7 +130,8 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let page = move || -> HandlerResult {
         let mut cursors = Vec::new();
         each_visible(&*backend, &caller, |ledger, cursor| {
-            if wanted.is_none() || cursor.definition == wanted {
+            if wanted.is_none() || cursor.definition.as_deref() == wanted.as_deref().map(|name| ledger.first_name(name))
+            {
                 cursors.push(CursorView::read(ledger, cursor));
             }
         })?;
@@ -190,6 +191,7 @@ async fn move_to(api: &Api, request: &Request, value: Option<String>) -> Handler
         _ => {
             cursor.problem = None;
             CursorView::new(
+                &ledger,
                 cursor,
                 Status { value, moved_at: Some(now), set_by: Some(by.clone()), ..Status::default() },
             )

@@ -99,7 +99,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let mut before = query.one("cursor")?.map(read_cursor).transpose()?;
     let freshness = read::refresh(api, query.is_local_read()?).await;
     let names = NodeNames::of(&api.backend.ledger());
-    let filter = filter(request, &names)?;
+    let filter = filter(request, &api.backend.ledger(), &names)?;
     let mut jobs: Vec<Job> = Vec::new();
 
     let mut reservation = None;
@@ -169,7 +169,7 @@ fn read_cursor(text: &str) -> Result<JobId, Problem> {
     })
 }
 
-pub(crate) fn filter(request: &Request, names: &NodeNames) -> Result<JobFilter, Problem> {
+pub(crate) fn filter(request: &Request, ledger: &Ledger, names: &NodeNames) -> Result<JobFilter, Problem> {
     let wrong = |detail: String| Problem::new(ProblemKind::InvalidRequest, detail);
     let query = &request.query;
     let (since, until, queues) = (query.time("since")?, query.time("until")?, request.caller.details.queues.clone());
@@ -206,8 +206,11 @@ pub(crate) fn filter(request: &Request, names: &NodeNames) -> Result<JobFilter, 
         filter.group = Some(group);
     }
     if let Some(name) = query.one("schedule")? {
-        filter.schedule =
-            Some(ScheduleName::parse(name).map_err(|why| wrong(format!("`schedule`: {why}")))?.to_string());
+        let name = ScheduleName::parse(name).map_err(|why| wrong(format!("`schedule`: {why}")))?;
+        filter.schedule_names = vec![name.to_string()];
+        if let Some((row, _)) = ledger.schedule(&name) {
+            filter.schedule_names = row.names().map(str::to_owned).collect();
+        }
     }
     if let Some(name) = query.one("node")? {
         let node = names.id(name);
@@ -262,7 +265,7 @@ pub(crate) async fn count(api: &Api, request: &Request) -> HandlerResult {
     };
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let names = NodeNames::of(&api.backend.ledger());
-    let filter = filter(request, &names)?;
+    let filter = filter(request, &api.backend.ledger(), &names)?;
     let groups = if FILTER_PARAMETERS.iter().any(|name| request.query.all(name).next().is_some()) {
         count_matching(api, &filter, by_queue).await?
     } else {

@@ -9,6 +9,7 @@ use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::resources::definitions::uses;
 use crate::resources::jobs::{groups, job_response};
+use crate::resources::renames;
 use crate::{Api, read, schema};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
@@ -22,9 +23,11 @@ use serde::Deserialize;
 use utoipa::ToSchema;
 use view::{FiringsView, PreviewView, RUNS_SHOWN, SchedulePage, ScheduleView, Snapshot};
 
-/// Parses the name of a schedule. There is no schedule with an invalid name, so the error is "not found".
+/// Parses the name of a schedule. There is no schedule with an invalid name, so the error is "not found". A former name gives the
+/// current one.
 pub(crate) fn parse_name(api: &Api, text: &str) -> Result<ScheduleName, Problem> {
-    let name = ScheduleName::parse(text).map_err(|_| Problem::no_such_schedule(text))?;
+    let name =
+        ScheduleName::parse(api.backend.ledger().current_name(text)).map_err(|_| Problem::no_such_schedule(text))?;
     if let Some(kind) = api
         .backend
         .ledger()
@@ -97,7 +100,11 @@ pub(crate) fn preview(api: &Api, request: &Request) -> HandlerResult {
 
 /// `DELETE /v1/schedules/{name}`. The jobs of the schedule are kept.
 pub(crate) async fn remove(api: &Api, name: &str) -> HandlerResult {
-    commit_and_wait(api, Record::ScheduleRemoved(parse_name(api, name)?)).await?;
+    let current = parse_name(api, name)?;
+    if let Some((row, _)) = api.backend.ledger().schedule(&current) {
+        renames::check_is_current(name, &row.schedule)?;
+    }
+    commit_and_wait(api, Record::ScheduleRemoved(current)).await?;
     Ok(Response::no_content())
 }
 

@@ -17,6 +17,7 @@ use crate::http::request::{Caller, Request};
 use crate::http::response::{HandlerResult, Response};
 use crate::resources::jobs::advice::Reviewer;
 use crate::resources::jobs::files::commit_with_files;
+use crate::resources::renames;
 use crate::resources::schedules::view::{RUNS_SHOWN, Snapshot, warnings_of};
 use crate::{Api, queue_access, read};
 use actix_web::http::StatusCode;
@@ -26,6 +27,7 @@ use relais_protocol::fields::field;
 use relais_protocol::jobs::kind::JobKind;
 use relais_protocol::record::Record;
 use relais_protocol::schedules::schedule::{DefinitionKind, Schedule, ScheduleName, ScheduleRow, ScheduleSet};
+use relais_protocol::workflows::watch::Watch;
 use relais_spec::access::{Access, Planned};
 use relais_spec::json::{self, EmptyBody};
 use relais_spec::spelling::nearest;
@@ -85,6 +87,15 @@ pub(crate) async fn one(api: &Api, request: &Request) -> HandlerResult {
     result(api, &request.caller, &name, StatusCode::OK, None)
 }
 
+/// The other changes that the request with a workflow makes.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Deploy<'a> {
+    /// The name under which the workflow is stored, if the request renames it.
+    pub(crate) renamed_from: Option<&'a str>,
+    /// The workflows that the request deletes.
+    pub(crate) pruned: &'a [String],
+}
+
 /// Reads a definition, and checks its steps like submits. `planned` has the documents that are set with it.
 pub(crate) fn check(
     api: &Api,
@@ -92,10 +103,18 @@ pub(crate) fn check(
     text: &[u8],
     name: Option<&str>,
     planned: &Planned,
+    deploy: Deploy<'_>,
 ) -> Result<ValidWorkflow, Problem> {
     let mut workflow = relais_workflow::check(text, name)?;
+    let stored_name = deploy.renamed_from.unwrap_or(&workflow.definition.name).to_owned();
+    // The list of seen files is stored under this name.
+    if let Some(watch) = workflow.schedule.definition().watch().cloned() {
+        let first_name = api.backend.ledger().first_name(&stored_name).to_owned();
+        workflow.schedule.set_watch(Watch { workflow: first_name, ..watch });
+    }
+
     let mut warnings: Vec<Warning> = Vec::new();
-    links::authorize(&api.backend.ledger(), caller, &workflow.definition, &mut workflow.schedule.job)?;
+    links::authorize(&api.backend.ledger(), caller, &workflow.definition, &stored_name, &mut workflow.schedule.job)?;
     let mut problems = Vec::new();
     for (step, job) in workflow.definition.steps.iter().flat_map(|step| possible_jobs(step).map(move |job| (step, job)))
     {
@@ -134,7 +153,8 @@ pub(crate) fn check(
     let mut hazards = reloads::errors(&ledger, caller, &workflow, planned);
     drop(ledger);
     let source = || api.backend.ledger();
-    match cursors::review_change(&source, &api.versions, &workflow.definition, |job| caller.may_use_job(job)) {
+    let names = (stored_name.as_str(), deploy.pruned);
+    match cursors::review_change(&source, &api.versions, &workflow.definition, names, |job| caller.may_use_job(job)) {
         Ok(advice) => warnings.extend(advice),
         Err(errors) => hazards.extend(errors),
     }
@@ -164,6 +184,7 @@ pub(crate) fn replaced(api: &Api, caller: &Caller, name: &ScheduleName) -> Resul
     if !caller.may_use_job(&before.job) {
         return Err(queue_access::name_is_taken(name.as_str()).at("/workflow"));
     }
+    renames::check_is_current(name.as_str(), &before).map_err(|problem| problem.at("/workflow"))?;
     if before.kind() != DefinitionKind::Workflow {
         let detail = format!("a {} named `{name}` already exists; delete it, or choose another name", before.kind());
         return Err(Problem::of_field(ProblemKind::Conflict, "/workflow", detail));
@@ -176,11 +197,11 @@ pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
     read::refresh(api, false).await.require_current()?;
     let body = view::without_read_only(&request.body);
     let body = request.caller.with_default_queue(&body, default_queue::in_workflow);
-    let mut workflow = check(api, &request.caller, &body, Some(&request.object), &Planned::new())?;
+    let mut workflow = check(api, &request.caller, &body, Some(&request.object), &Planned::new(), Deploy::default())?;
     let name = workflow.schedule.name.clone();
     let before = replaced(api, &request.caller, &name)?;
     let new = links::NewDefinition { definition: &workflow.definition, pointer: String::new() };
-    workflow.warnings.extend(links::check(api, &request.caller, &[new], &[])?);
+    workflow.warnings.extend(links::check(api, &request.caller, &[new], &[], &[])?);
 
     workflow
         .schedule
@@ -196,8 +217,9 @@ pub(crate) async fn set(api: &Api, request: &Request) -> HandlerResult {
 
 /// `DELETE /v1/workflows/{name}`. Its runs are kept. Those that have begun go on, and the others are cancelled.
 pub(crate) async fn remove(api: &Api, request: &Request) -> HandlerResult {
-    let name = find_current(api, request).await?.schedule.name;
-    commit_and_wait(api, Record::ScheduleRemoved(name)).await?;
+    let stored = find_current(api, request).await?.schedule;
+    renames::check_is_current(&request.object, &stored)?;
+    commit_and_wait(api, Record::ScheduleRemoved(stored.name)).await?;
     Ok(Response::no_content())
 }
 

@@ -13,6 +13,7 @@ mod run_filter;
 mod source;
 mod trial;
 
+use crate::automation::project::last_deploy;
 use crate::shared::args::ClientOptions;
 use crate::shared::failure::Failure;
 use crate::shared::output::humanize::{joined_or, or_dash, relative_time, time_in, times_in};
@@ -152,6 +153,7 @@ fn show(printer: Printer, response: &Response, alerts: &[String]) -> Result<(), 
     table.field("lacks", &workflow.lacks.join(", "));
     table.field("version", &workflow.version);
     table.field("project", workflow.project.as_deref().unwrap_or_default());
+    table.field("deployed", &workflow.project_deploy.as_ref().map(last_deploy::in_words).unwrap_or_default());
     table.field("times", &workflow.times);
     let zone = workflow.on["schedule"]["time_zone"].as_str().unwrap_or("UTC");
     table.field("next", &times_in(zone, &workflow.next));

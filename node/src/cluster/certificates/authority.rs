@@ -12,7 +12,7 @@ use relais_protocol::cluster::authority::{CaRotation, RotationStep};
 use relais_protocol::ids::NodeId;
 use relais_protocol::message::{Call, Control, ControlAnswer, NodeCertificates, Reply};
 use relais_protocol::record::Record;
-use relais_transport::identity::{ClusterCa, Validity};
+use relais_transport::identity::ClusterCa;
 use std::time::Duration;
 
 /// Time for a node to tell the state of its certificates.
@@ -162,7 +162,7 @@ impl Certificates {
         let rotation = rotation::under_way(self.node.ledger.read().ca_rotation());
         CertificateStatus {
             authority: ca.certificate_pem(),
-            authority_expires_at: Validity::of(ca.certificate()).map(|validity| validity.until).unwrap_or_default(),
+            authority_expires_at: self.authority_ends(),
             rotation: rotation.map(|rotation| RotationStatus {
                 step: rotation.step,
                 waiting_for: self.survey(&rotation, states.clone()).unfinished(rotation.step),

@@ -1,5 +1,6 @@
 //! Puts users' text into the markup of each receiver, so that it stays text and can't mention anybody.
 
+pub(crate) use relais_api::error_line::printable;
 use serde_json::{Value, json};
 
 /// PagerDuty refuses a longer summary.
@@ -57,13 +58,4 @@ pub(crate) fn teams_card(body: &[Value], link: &str) -> Value {
     let attachment =
         json!({"contentType": "application/vnd.microsoft.card.adaptive", "contentUrl": null, "content": card});
     json!({"type": "message", "attachments": [attachment]})
-}
-
-/// Drops the colours of terminals, and the control characters besides line ends and tabs.
-pub(crate) fn printable(text: &str) -> String {
-    let mut parts = text.split("\x1b[");
-    let first = parts.next().unwrap_or_default();
-    let after_codes = parts.map(|part| part.split_once(|c: char| c.is_ascii_alphabetic()).map_or("", |(_, rest)| rest));
-    let is_kept = |c: &char| !c.is_control() || matches!(c, '\n' | '\t');
-    [first].into_iter().chain(after_codes).flat_map(str::chars).filter(is_kept).collect()
 }

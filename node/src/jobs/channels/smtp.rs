@@ -3,11 +3,13 @@
 use super::undelivered::{Remedy, Undelivered, because};
 use lettre::Address;
 use lettre::transport::smtp::Error;
-use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS};
+use lettre::transport::smtp::authentication::{Credentials, DEFAULT_MECHANISMS, Mechanism};
 use lettre::transport::smtp::client::{AsyncSmtpConnection, Certificate, TlsParameters};
 use lettre::transport::smtp::commands::{Data, Mail, Rcpt};
 use lettre::transport::smtp::extension::{ClientId, MailBodyParameter, MailParameter};
-use relais_formats::channel::{Email, Tls};
+use relais_formats::channel::{Email, MailLogin, Tls};
+use relais_worker::entra::TokenRequest;
+use relais_worker::http_client::{HttpClient, error_text};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::server::ParsedCertificate;
@@ -15,6 +17,9 @@ use std::time::Duration;
 
 /// The result is known before the goodbye, so a server gets little time for that.
 const QUIT_LIMIT: Duration = Duration::from_secs(1);
+const LOGIN_LIMIT: Duration = Duration::from_secs(10);
+const MAIL_SCOPE: &str = "https://outlook.office365.com/.default";
+const QUOTA_SIGNS: [&str; 6] = ["quota", "rate limit", "sending limit", "5.4.5", "5.7.232", "5.7.233"];
 
 /// The ways to check the certificate of the server.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -32,15 +37,44 @@ fn failure(settings: &Email, error: &Error) -> Undelivered {
     because(reason)
 }
 
+/// Gmail and Microsoft 365 report a quota with a permanent code, although the same mail is accepted later.
+fn is_temporary(error: &Error) -> bool {
+    let text = error.to_string().to_lowercase();
+    error.is_transient() || QUOTA_SIGNS.iter().any(|sign| text.contains(sign))
+}
+
+async fn credentials(
+    login: &MailLogin,
+    secret: &str,
+    http: &HttpClient,
+) -> Result<(&'static [Mechanism], Credentials), Undelivered> {
+    let Some((url, client_id)) = &login.principal else {
+        return Ok((DEFAULT_MECHANISMS, Credentials::new(login.user.clone(), secret.to_owned())));
+    };
+    let client = http.get().await.map_err(|error| because(error_text(error)))?;
+    let request = TokenRequest { url, client_id, client_secret: secret, scope: MAIL_SCOPE };
+    let (token, _) = request
+        .send(&client, LOGIN_LIMIT)
+        .await
+        .map_err(|failed| because(format!("service principal login failed: {}", failed.reason)))?;
+    Ok((&[Mechanism::Xoauth2], Credentials::new(login.user.clone(), token)))
+}
+
+/// `secret` is the value of the secret that the login names, if there is one.
 pub(crate) async fn send(
     settings: &Email,
-    login: Option<Credentials>,
+    secret: &str,
+    http: &HttpClient,
     to: &[Address],
     mail: &[u8],
 ) -> Result<(), Undelivered> {
+    let login = match &settings.login {
+        Some(login) => Some(credentials(login, secret, http).await?),
+        None => None,
+    };
     let mut server = connect_trusted(settings).await?;
-    if let Some(login) = login {
-        server.auth(DEFAULT_MECHANISMS, &login).await.map_err(|error| failure(settings, &error))?;
+    if let Some((mechanisms, credentials)) = login {
+        server.auth(mechanisms, &credentials).await.map_err(|error| failure(settings, &error))?;
     }
 
     let result = transfer(&mut server, settings, to, mail).await;
@@ -128,7 +162,7 @@ async fn transfer(
     let mut missed = Vec::new();
     for address in to {
         let Err(error) = server.command(Rcpt::new(address.clone(), Vec::new())).await else { continue };
-        if error.is_transient() {
+        if is_temporary(&error) {
             deferred.push(address.clone());
         } else if !error.is_permanent() {
             return Err(failed(error));
@@ -142,7 +176,9 @@ async fn transfer(
 
     server.command(Data).await.map_err(failed)?;
     match server.message(mail).await {
-        Err(error) if error.is_permanent() => Err(Undelivered { remedy: Remedy::Shorten, ..failed(error) }),
+        Err(error) if error.is_permanent() && !is_temporary(&error) => {
+            Err(Undelivered { remedy: Remedy::Shorten, ..failed(error) })
+        }
         Err(error) => Err(failed(error)),
         Ok(_) if refusals.is_empty() => Ok(()),
         Ok(_) => {

@@ -9,7 +9,6 @@ use crate::jobs::channels::smtp;
 use crate::jobs::channels::undelivered::{Remedy, Undelivered, because};
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use lettre::transport::smtp::authentication::Credentials;
 use relais_formats::KeepPattern;
 use relais_formats::channel::{Address, Channel};
 use relais_protocol::jobs::file::{JobFile, pieces_of};
@@ -174,11 +173,10 @@ impl MessageExecutor {
                 if let Some(missed) = progress.missed.get(name) {
                     to.retain(|address| missed.contains(&address.to_string()));
                 }
-                let login =
-                    settings.login.clone().map(|(user, secret)| Credentials::new(user, value_of(&secret).to_owned()));
+                let secret = settings.login.as_ref().map_or("", |login| value_of(&login.secret));
                 let mail = letter.mail(&settings).map_err(because)?.formatted();
                 let limit = if letter.files.is_empty() { ANSWER_LIMIT } else { UPLOAD_LIMIT };
-                return within(limit, smtp::send(&settings, login, &to, &mail)).await;
+                return within(limit, smtp::send(&settings, secret, &self.client, &to, &mail)).await;
             }
         };
 

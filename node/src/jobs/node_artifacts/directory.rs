@@ -5,12 +5,14 @@ use crate::jobs::earlier_deliveries;
 use relais_core::ledger::Ledger;
 use relais_protocol::ids::{Fence, JobId, NodeId};
 use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::kind::JobKind;
 use relais_protocol::jobs::state::StateName;
 use relais_protocol::message::Reply;
 use relais_protocol::workflows::artifacts::{ArtifactAnswer, ArtifactCall, ArtifactNeed};
 use relais_workflow::Versions;
 use relais_workflow::files::lost_artifacts;
 use relais_workflow::run::holders::held_by;
+use std::collections::BTreeSet;
 
 pub(crate) async fn answer(
     node: &Node,
@@ -65,9 +67,22 @@ fn need_of(ledger: &Ledger, run: JobId) -> ArtifactNeed {
         ledger.ancestors(&run).map(|above| above.state.name()).chain([run.state.name()]).collect();
     if !run.state.is_terminal() {
         ArtifactNeed::InUse
-    } else if run.spec.fields.trial().is_some() || states.iter().any(|state| *state != StateName::Succeeded) {
+    } else if run.spec.fields.trial().is_some()
+        || states.iter().any(|state| *state != StateName::Succeeded)
+        || has_unused_files(ledger, run.id)
+    {
         ArtifactNeed::Useful
     } else {
         ArtifactNeed::Obsolete
     }
+}
+
+/// A file that no step received is the run's product, such as a backup that somebody will download.
+fn has_unused_files(ledger: &Ledger, run: JobId) -> bool {
+    let (mut made, mut received) = (BTreeSet::new(), BTreeSet::new());
+    for job in JobKind::ALL.into_iter().flat_map(|kind| ledger.step_jobs(run, kind)) {
+        made.extend(held_by(&job).into_iter().map(|held| held.file));
+        received.extend(job.spec.files().iter().map(|file| file.sha256));
+    }
+    !made.is_subset(&received)
 }

@@ -110,6 +110,9 @@ pub(super) fn fields_of(entry: &Entry) -> Value {
     let (code, details) = code_and_details(alert.cause.text.decoded());
     json!({
         "id": state.id(),
+        "subject": alert.subject.kind(),
+        "name": alert.subject.name(),
+        "event": alert.event.as_str(),
         "work": state.work.kind.as_str(),
         "summary": state.summary(),
         "since": alert.since.rfc3339(),
@@ -117,6 +120,7 @@ pub(super) fn fields_of(entry: &Entry) -> Value {
         "error": alert.cause.text.text(),
         "code": code,
         "details": details,
+        "error_line": entry.error_line,
         "output": alert.cause.output,
         "job": alert.cause.job.map(|id| id.to_string()),
         "jobs_without_success": state.jobs.ids().map(|id| id.to_string()).collect::<Vec<_>>(),

@@ -1,6 +1,5 @@
 //! The text of a message, as all channels show it. It has users' text, so each [format](super::formats) must escape it.
 
-use super::error_line::error_line;
 use crate::base::node::Node;
 use crate::jobs::channels::markup::printable;
 use relais_core::ledger::Ledger;
@@ -10,14 +9,11 @@ use relais_protocol::alerts::alert_message::AlertMessage;
 use relais_protocol::alerts::alert_state::{AlertState, WorkKind};
 use relais_protocol::ids::JobId;
 use relais_protocol::jobs::job::Job;
-use relais_protocol::jobs::kind::JobKind;
 use relais_protocol::jobs::spec::Origin;
 
 const QUESTION_CHARS: usize = 1_000;
 /// The most characters of an item, and of the headline and the error of each further alert. Teams takes 28 KB in all.
 const BRIEF_CHARS: usize = 300;
-/// Limits the search for a failed step in a run with very many items.
-const STEPS_SEARCHED: usize = 1_000;
 const LEFT_OUT: &str = "(omitted because the receiver rejected the full message)";
 
 /// How much a message says.
@@ -72,7 +68,7 @@ impl Entry {
         Self {
             state: state.clone(),
             local_time: ledger.local_time_of_alert(state),
-            error_line: job.as_ref().filter(|_| may_quote_output).and_then(|job| error_line_of(ledger, job)),
+            error_line: may_quote_output.then(|| relais_api::error_line::of_alert(ledger, state)).flatten(),
             item: job.as_ref().and_then(item_of),
             question: if state.work.kind == WorkKind::Approval { job.as_ref().and_then(question_of) } else { None },
             command: ledger.next_command_for(state),
@@ -125,21 +121,6 @@ impl Entry {
         }
         paragraph(lines)
     }
-}
-
-fn output_tail_of(job: &Job) -> Option<&[u8]> {
-    Some(&job.attempts.last()?.end.as_ref()?.output_tail)
-}
-
-fn error_line_of(ledger: &Ledger, job: &Job) -> Option<String> {
-    let output = output_tail_of(job).filter(|output| !output.is_empty())?;
-    // A run has a copy of its failed step's output, but only the step knows which parts came from stderr.
-    let mut steps = ledger.step_jobs(job.id, JobKind::Exec).take(STEPS_SEARCHED);
-    let step = steps.find(|step| output_tail_of(step) == Some(output));
-    let parts = step.as_ref().unwrap_or(job).attempts.last()?.fields.output_parts();
-
-    let line = error_line(output, parts.map_or(&[], Vec::as_slice))?;
-    Some(format!("{line:.BRIEF_CHARS$}"))
 }
 
 fn item_of(job: &Job) -> Option<String> {
@@ -245,7 +226,7 @@ impl Notice {
         if contents.still_open > named_as_open {
             let group =
                 contents.named.first().map_or_else(|| self.message.alert.subject.group(), AlertState::message_group);
-            let group = group.replace('/', " ");
+            let group = Vec::from_iter(group.split('/').take(2)).join(" ");
             paragraphs
                 .push(format!("Open alerts for {group}: {}. Run `relais alerts` to list them.", contents.still_open));
         }

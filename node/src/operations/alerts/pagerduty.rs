@@ -1,7 +1,7 @@
 //! A message as events for version 2 of PagerDuty's Events API, which opens and resolves its alerts by key.
 
 use super::formats;
-use super::notice::Notice;
+use super::notice::{Entry, Notice};
 use crate::jobs::channels::markup::{LINK_TEXT, SUMMARY_BYTES};
 use relais_protocol::alerts::alert::{AlertEvent, Subject};
 use relais_protocol::alerts::alert_state::WorkKind;
@@ -38,19 +38,19 @@ pub(super) fn events(notice: &Notice, cluster_id: &str) -> Vec<Value> {
     };
     let trigger_for_all = |key: &str| trigger(key, notice.title(), formats::data_of(notice));
 
+    let trigger_for =
+        |entry: &Entry| trigger(&entry.state.key(), notice.title_for(&entry.headline()), formats::fields_of(entry));
+
     let is_past_outage = alert.subject == Subject::Majority
-        && notice.entries.iter().all(|entry| entry.state.work.kind == WorkKind::Subject);
+        && notice.entries.first().is_some_and(|entry| entry.state.work.kind == WorkKind::Subject);
     match (alert.event, &contents.shared_key) {
-        // No later message would resolve a test, or an outage that is over.
+        // No later message would resolve a test, or an outage that is over. The runs that it missed stay open, though.
         _ if notice.entries.is_empty() || is_past_outage => {
-            vec![trigger_for_all(&notice.id), resolve(&notice.id)]
+            let missed_runs = notice.entries.iter().filter(|entry| entry.state.is_open()).map(trigger_for);
+            [trigger_for_all(&notice.id), resolve(&notice.id)].into_iter().chain(missed_runs).collect()
         }
         (AlertEvent::Recovered | AlertEvent::Closed, _) => contents.resolved_keys.iter().map(resolve).collect(),
         (_, Some(shared)) => vec![trigger_for_all(shared)],
-        (_, None) => notice
-            .entries
-            .iter()
-            .map(|entry| trigger(&entry.state.id(), notice.title_for(&entry.headline()), formats::fields_of(entry)))
-            .collect(),
+        (_, None) => notice.entries.iter().map(trigger_for).collect(),
     }
 }

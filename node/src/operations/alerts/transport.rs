@@ -7,7 +7,6 @@ use crate::cluster::secret_keys::SecretKeys;
 use crate::jobs::channels::post::{Post, key_in, url_in};
 use crate::jobs::channels::smtp;
 use crate::jobs::channels::undelivered::{Remedy, Undelivered, because};
-use lettre::transport::smtp::authentication::Credentials;
 use relais_formats::channel::{Address, Channel, Email};
 use relais_protocol::access::document::{Document, DocumentId, DocumentKind};
 use relais_protocol::access::secret::SealedFor;
@@ -154,11 +153,11 @@ impl Transport {
             to.retain(|address| only.contains(address));
         }
 
-        let login = match &settings.login {
-            Some((user, secret)) => Some(Credentials::new(user.clone(), self.secret(secret).await?)),
-            None => None,
+        let secret = match &settings.login {
+            Some(login) => self.secret(&login.secret).await?,
+            None => String::new(),
         };
         let mail = formats::mail(notice, settings).map_err(because)?.formatted();
-        smtp::send(settings, login, &to, &mail).await
+        smtp::send(settings, &secret, &self.client, &to, &mail).await
     }
 }

@@ -1,5 +1,5 @@
 //! Reports the problems that no journal entry reveals: overdue backups, absent and unfit nodes, broken channels, late downstream
-//! workflows, unreadable schedules, and missing workers and files.
+//! workflows, schedules that are unreadable or have no success, and missing workers and files.
 //!
 //! It also calls the `heartbeat_url`, so that an external monitor notices when the cluster can't report anything.
 
@@ -103,6 +103,7 @@ impl Watch {
         records.extend(self.node.ledger.read().review_channels(self.node.clock.unix()));
         records.extend(self.periods.check(&|| self.node.ledger.read(), self.node.clock.unix()));
         records.extend(self.review_schedules());
+        records.extend(self.node.ledger.read().review_successes(self.node.clock.unix()));
         if !records.is_empty() {
             // If this fails, the next check finds the same.
             drop(self.node.commit_here(records).await);
@@ -126,7 +127,7 @@ impl Watch {
         }
         self.heartbeat = Some((now, url.clone()));
         if self.node.ledger.read().are_all_channels_broken() {
-            tracing::warn!("skipping the heartbeat because no channel can deliver alerts; see `relais alerts`");
+            tracing::warn!("skipping the heartbeat because no channel in `alert_to` can deliver; see `relais alerts`");
             return;
         }
         let (node, http) = (self.node.clone(), self.http.clone());

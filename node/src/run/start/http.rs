@@ -20,6 +20,10 @@ pub(super) fn check_certificate(config: &StartConfig) -> Result<(), StartFailed>
     Ok(())
 }
 
+pub(super) fn own_certificate(config: &StartConfig) -> Option<std::path::PathBuf> {
+    matches!(config.http_tls, HttpTls::Files { .. }).then(|| certificate_files(config).certificate)
+}
+
 /// Before the API serves other machines, it needs a certificate, and must know whether the cluster requires tokens.
 pub(super) async fn wait_until_safe(config: &StartConfig, services: &Services) {
     if config.http.ip().is_loopback() {

@@ -94,15 +94,14 @@ impl<'a> WatchedFolder<'a> {
         ))
     }
 
-    /// Returns an error for a new workflow that may be `other` under a new name.
+    /// Returns an error for a new workflow that may be a renamed copy of the workflow `name`, which watches `other`.
     #[must_use]
-    pub fn error_of_twin(&self, other: &WatchedFolder<'_>) -> Option<FieldError> {
+    pub fn error_of_twin(&self, other: &WatchedFolder<'_>, name: &str) -> Option<FieldError> {
         let has_same_files = self.place == other.place && self.patterns.include.json() == other.patterns.include.json();
         (has_same_files && self.scan.since <= other.scan.since).then(|| {
-            let name = &other.watch.workflow;
             let cause =
                 format!("this new workflow would also run for files that were already processed by workflow `{name}`");
-            error_at("/on/files", format!("{cause}; {LEAVE_OUT_OLD_FILES}"))
+            error_at("/on/files", format!("{cause}. If you are renaming that workflow, add `renamed_from: {name}`. Otherwise, {LEAVE_OUT_OLD_FILES}"))
         })
     }
 

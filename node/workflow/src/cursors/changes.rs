@@ -16,7 +16,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Compares a workflow with those stored workflows that the caller may see. Returns a warning for each step whose next run will
-/// ask where to continue.
+/// ask where to continue. `stored_name` is the name of its stored version, and `pruned` has the workflows that are deleted with
+/// this change.
 ///
 /// # Errors
 /// Says which steps would copy data twice or skip it.
@@ -24,6 +25,7 @@ pub fn review_change(
     source: &impl Source,
     versions: &Versions,
     new: &Workflow,
+    (stored_name, pruned): (&str, &[String]),
     is_visible: impl Fn(&JobSpec) -> bool,
 ) -> Result<Vec<Warning>, FieldErrors> {
     if copies(new).next().is_none() {
@@ -33,14 +35,15 @@ pub fn review_change(
         let spec = source.ledger().workflow(name).map(|stored| stored.job.clone()).filter(&is_visible)?;
         versions.of(source, &spec).ok()
     };
-    let old = stored(&new.name);
+    let old = stored(stored_name);
+    let first_name = source.ledger().first_name(stored_name).to_owned();
 
     let (mut warnings, mut errors) = (Vec::new(), Vec::new());
     let cursors = LazyCell::new(|| stored_cursors(source));
-    let has_cursor = |workflow: &Workflow, step: &str| {
+    let has_cursor = |step: &str| {
         cursors
             .iter()
-            .any(|cursor| cursor.definition.as_ref() == Some(&workflow.name) && cursor.step.as_deref() == Some(step))
+            .any(|cursor| cursor.definition.as_ref() == Some(&first_name) && cursor.step.as_deref() == Some(step))
     };
     let mut others = None;
     for load in copies(new) {
@@ -50,15 +53,15 @@ pub fn review_change(
 
         let others: &Vec<Arc<Workflow>> = others.get_or_insert_with(|| {
             let names: BTreeSet<&String> = cursors.iter().filter_map(|cursor| cursor.definition.as_ref()).collect();
-            names.into_iter().filter(|name| **name != new.name).filter_map(|name| stored(name)).collect()
+            names.into_iter().filter(|name| **name != first_name).filter_map(|name| stored(name)).collect()
         });
         let pointer = load.step.pointer("/payload");
-        if let Some(why) = others.iter().find_map(|other| of_twin(load, other)) {
+        if let Some(why) = others.iter().find_map(|other| of_twin(load, other, pruned.contains(&other.name))) {
             push(&mut errors, &pointer, &why);
         }
 
         let before = old.as_ref().and_then(|old| predecessor(load, old, new));
-        let Some(before) = before.filter(|before| has_cursor(before.workflow, &before.step.name)) else { continue };
+        let Some(before) = before.filter(|before| has_cursor(&before.step.name)) else { continue };
         match of_edit(before, load) {
             Ok(advice) => warnings.extend(advice.map(|detail| Warning::new(&pointer, detail))),
             Err(why) => push(&mut errors, &pointer, &why),
@@ -158,16 +161,14 @@ fn check_new_values(before: Load<'_>, load: Load<'_>) -> Result<(), String> {
     Ok(())
 }
 
-fn of_twin(load: Load<'_>, other: &Workflow) -> Option<String> {
+fn of_twin(load: Load<'_>, other: &Workflow, is_pruned: bool) -> Option<String> {
     let workflow = &other.name;
-    // Each run gets its own artifacts, and an upsert changes nothing the second time.
-    let is_harmless = load.copy.target.is_artifact || load.copy.write == Write::Upsert;
+    // Two workflows may each want the data as artifacts, and an upsert changes nothing the second time.
+    let is_harmless = load.copy.target.is_artifact && !is_pruned || load.copy.write == Write::Upsert;
     copies(other).find_map(|twin| match twin.copy.cursor_name() {
         None if has_same_ends(twin, load) && load.copy.cursor_name().is_none() && !is_harmless => Some(format!(
             "this step would copy data that workflow `{workflow}` has already copied. If you are renaming that \
-             workflow, add `{}` to its old definition first. Run the old workflow once, then add the same line to this \
-             step. To copy everything again, give this cursor any other name",
-            other.cursor_line(twin.step, twin.copy)
+             workflow, add `renamed_from: {workflow}`. To copy everything again, give this cursor a name"
         )),
         Some(name) if twin.step.queue == load.step.queue && shares_cursor(twin, load) && !has_same_ends(twin, load) => Some(format!(
             "workflow `{workflow}` uses cursor `{name}` for a different source or destination, so each workflow would \

@@ -33,7 +33,7 @@ pub fn discover(source: &impl Source, versions: &Versions) -> Result<Vec<Record>
     let definitions: Vec<ScheduleName> =
         source.ledger().schedules().map(|(row, _)| row.schedule.name.clone()).collect();
     let mut found = BTreeMap::new();
-    for name in definitions.iter().filter(|name| !known.contains(name.as_str())) {
+    for name in definitions.iter().filter(|name| !known.contains(source.ledger().first_name(name.as_str()))) {
         for id in copies_of(source, versions, name) {
             let job = source.ledger().job(id);
             if let Some(job) = job.filter(|job| job.state == JobState::Succeeded) {

@@ -16,7 +16,14 @@ use serde_json::Value;
 const VALUE_BYTES_MAX: usize = 40;
 
 /// Returns a name like `sales~pull~north`. `key` identifies the job's source and destination.
-pub(super) fn default_name(workflow: &Workflow, step: &Step, run: &Job, job: &Job, key: &str) -> Option<String> {
+pub(super) fn default_name(
+    first_name: &str,
+    workflow: &Workflow,
+    step: &Step,
+    run: &Job,
+    job: &Job,
+    key: &str,
+) -> Option<String> {
     let copy = step.copy()?;
     // Two branches that copy the same data continue each other's work.
     let is_twin = |other: &&Step| {
@@ -25,7 +32,7 @@ pub(super) fn default_name(workflow: &Workflow, step: &Step, run: &Job, job: &Jo
     };
     let first = workflow.steps.iter().find(is_twin).unwrap_or(step);
 
-    let mut parts = vec![workflow.name.clone(), first.name.clone()];
+    let mut parts = vec![first_name.to_owned(), first.name.clone()];
     parts.extend(
         copy.values_in_default_name().iter().filter_map(|path| Some(as_part(&value_at(path, workflow, run, job)?))),
     );

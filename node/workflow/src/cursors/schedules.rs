@@ -22,7 +22,7 @@ pub(super) fn jobs_of(log: &FiringLog) -> impl Iterator<Item = JobId> {
 /// Returns the schedule that has started a copy.
 pub(super) fn schedule_of<'a>(ledger: &'a Ledger, job: &Job) -> Option<&'a ScheduleRow> {
     let has_job = |log: &FiringLog| match job.role().scheduled() {
-        Some(run) => run.id == job.id && run.schedule == log.name.as_str(),
+        Some(run) => run.id == job.id && ledger.is_same_name(&run.schedule, log.name.as_str()),
         None => jobs_of(log).any(|id| id == job.id),
     };
     let mut copies = ledger.schedules().filter(|(row, _)| row.schedule.job.kind() == JobKind::Copy);
@@ -60,7 +60,7 @@ pub(super) fn position_of(ledger: &Ledger, cursor: &Cursor) -> Result<Option<Pos
     }
 
     // The schedule also owns documents that are no positions.
-    let owner = Owner::Schedule(row.schedule.name.to_string());
+    let owner = Owner::Schedule(row.first_name().to_owned());
     let owned = ledger.documents(DocumentKind::CopyMark).filter(|(mark, _)| mark.fields.owner() == Some(&owner));
     let positions = owned.filter_map(|(_, mark)| serde_json::from_str::<Position>(&mark.text).ok());
     all.extend(positions.filter(|position| position.increments_key.as_ref() == Some(&cursor.key)));

@@ -42,7 +42,7 @@ pub struct Cursor {
     pub(super) own_slot: Option<String>,
     /// Names the other documents. A person who sets the cursor gives it a new key, so that no running copy can undo that.
     pub(super) key: String,
-    /// The workflow or the schedule of the copy.
+    /// The [first name](Ledger::first_name) of the copy's workflow or schedule.
     pub definition: Option<String>,
     /// When that definition was created, which tells it from a later one with the same name. It is 0 if the copy ran without
     /// a stored definition. Version 0.8.0 didn't record it.

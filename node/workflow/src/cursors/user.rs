@@ -29,6 +29,7 @@ const VALUE_BYTES_MAX: usize = 200;
 pub(super) struct User<'a> {
     pub(super) job: &'a Job,
     pub(super) spec: &'a CopySpec,
+    /// The first name of its workflow or schedule.
     pub(super) definition: Option<String>,
     /// When that definition was created, if the job comes from the one that is stored now.
     defined_at: Option<UnixMs>,
@@ -52,10 +53,10 @@ impl<'a> User<'a> {
             return Ok(Self {
                 job,
                 spec,
-                definition: row.map(|row| row.schedule.name.to_string()),
+                definition: row.map(|row| row.first_name().to_owned()),
                 defined_at: row.map(|row| row.created_at),
                 first_key: row.and_then(|row| schedules::key_of(row, &job.spec.payload)),
-                default_name: row.map(|row| format!("{}{PART_SEPARATOR}copy", row.schedule.name)),
+                default_name: row.map(|row| format!("{}{PART_SEPARATOR}copy", row.first_name())),
                 run: None,
                 own_use: Use::default(),
             });
@@ -64,12 +65,13 @@ impl<'a> User<'a> {
         let unknown = "the job's run can't be read, so Relais can't tell which data is new; start a new run";
         let run = source.ledger().job(step.run.id).ok_or(unknown)?;
         let workflow = versions.of(source, &run.spec)?;
+        let first_name = source.ledger().first_name(&workflow.name).to_owned();
         // Databases have this key, so its recipe must not change. The step's name and the version are no part of it.
         let identity = identity::increments_identity(&workflow, &run, job).ok_or(unknown)?;
-        let key = format!("step_{:.32}", hash(format!("{} {identity}", workflow.name).as_bytes()).to_string());
+        let key = format!("step_{:.32}", hash(format!("{first_name} {identity}").as_bytes()).to_string());
 
         let own_step = &workflow.steps[workflow.position(&step.name)?];
-        let default_name = identity::default_name(&workflow, own_step, &run, job, &key);
+        let default_name = identity::default_name(&first_name, &workflow, own_step, &run, job, &key);
 
         let params = params::complete(&workflow.params, &params::stored(&run.spec)).map_err(|_| unknown)?;
         let item = item_of(job).map_or("null", |(_, item)| item);
@@ -80,7 +82,7 @@ impl<'a> User<'a> {
         Ok(Self {
             job,
             spec,
-            definition: Some(workflow.name.clone()),
+            definition: Some(first_name),
             defined_at: created_at.filter(|at| !run.is_trial() && *at <= run.created_at),
             first_key: Some(key),
             default_name,

@@ -2,8 +2,10 @@
 //!
 //! Because these are steps, they get attempts, output and failover like any other work. They aren't part of the stored text.
 
+use super::copy_step::CopyStep;
 use super::graph::{self, Need};
 use super::step_fields::{JobFields, StepFields};
+use crate::expression::template::{OPEN, paths_in};
 use relais_formats::Record;
 use relais_spec::json::Json;
 use serde_json::json;
@@ -89,6 +91,16 @@ impl Inbox {
             (*filing, Json::of(&step).with("needs", needs.clone()))
         };
         self.targets.iter().map(step).collect()
+    }
+
+    /// Returns whether a step is a copy or a load of the run's file.
+    pub(crate) fn is_read_by(&self, copy: &CopyStep) -> bool {
+        let source = &copy.source;
+        let is_param = |path: &Vec<String>| *path == ["params", self.param.as_str()];
+        let is_whole_path = source.path.starts_with(OPEN) && source.path.ends_with("}}");
+        source.connection == self.connection
+            && is_whole_path
+            && paths_in(&source.path.as_str().into()).iter().any(is_param)
     }
 
     /// Returns the path that a file keeps below `done` or `failed`. A manual run can be for a file that is there already.

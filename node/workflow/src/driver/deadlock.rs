@@ -40,7 +40,11 @@ fn awaited_runs(ledger: &Ledger, run: JobId, wait: JobId) -> Vec<JobId> {
     }
 
     // A run that waits for its own workflow waits for an earlier run, not for those that are queued behind it.
-    let latest = if own.workflow == workflow { UnixMs(own.time.0.saturating_sub(1)) } else { UnixMs(u64::MAX) };
+    let latest = if ledger.is_same_name(&own.workflow, &workflow) {
+        UnixMs(own.time.0.saturating_sub(1))
+    } else {
+        UnixMs(u64::MAX)
+    };
     let runs = ledger.runs_for(&workflow, UnixMs(0)..=latest);
     runs.filter(|(_, other)| other.state == StateName::Running).map(|(id, _)| id).collect()
 }

@@ -103,8 +103,9 @@ impl<'a> Follower<'a> {
         let ended = ended.role().scheduled()?;
         let zone = self.cadence.zone().unwrap_or(&ended.time_zone);
 
+        let ledger = self.own_runs.catalog.ledger;
         // A workflow can be named several times, with different parameters.
-        let named = self.upstreams.iter().filter(|upstream| upstream.link.name == ended.schedule);
+        let named = self.upstreams.iter().filter(|upstream| ledger.is_same_name(&upstream.link.name, &ended.schedule));
         named.filter(|upstream| upstream.selection.counts(ended.id)).find_map(|upstream| {
             let own_zone = upstream.cadence.zone().unwrap_or(zone);
             let time = upstream.link.follower_time(ended.time, own_zone)?;
@@ -155,7 +156,7 @@ fn run_of(
 
     let after: Vec<JobId> = successes.iter().map(|success| success.run).collect();
     Some(LinkedRun {
-        id: id_of_follower_run(follower, time, after.iter().max()?.unix_ms() + 1),
+        id: id_of_follower_run(&follower.name, time, after.iter().max()?.unix_ms() + 1),
         workflow: follower.name.to_string(),
         params: params.map_or_else(|| "{}".to_owned(), |params| params.to_string()),
         time,

@@ -8,7 +8,7 @@ use crate::run::versions::Versions;
 use relais_core::ledger::Ledger;
 use relais_protocol::ids::JobId;
 use relais_protocol::jobs::job::Job;
-use relais_protocol::schedules::schedule::Schedule;
+use relais_protocol::schedules::schedule::{Schedule, ScheduleName};
 use relais_protocol::time::UnixMs;
 use relais_spec::json::Json;
 use std::sync::Arc;
@@ -38,8 +38,8 @@ pub(crate) fn is_delivery(run: &Job) -> bool {
 }
 
 /// Returns the id of a follower's run for `time`. Stored runs have these ids, so the recipe must not change.
-pub(crate) fn id_of_follower_run(follower: &Schedule, time: UnixMs, unix_ms: u64) -> JobId {
-    JobId::v7(unix_ms, xxh3_128(format!("{} after {}", follower.name, time.0).as_bytes()))
+pub(crate) fn id_of_follower_run(follower: &ScheduleName, time: UnixMs, unix_ms: u64) -> JobId {
+    JobId::v7(unix_ms, xxh3_128(format!("{follower} after {}", time.0).as_bytes()))
 }
 
 /// The stored workflows with their definitions.
@@ -135,9 +135,12 @@ impl<'a> Selection<'a> {
 
     /// A run that `on.schedule` or `on.after` has started still counts after an edit of their parameters.
     fn has_own_id(&self, id: JobId) -> bool {
-        self.catalog.ledger.run_entry(id).is_some_and(|run| {
-            id == self.workflow.name.job_of(run.time) || id == id_of_follower_run(self.workflow, run.time, id.unix_ms())
-        })
+        let ledger = self.catalog.ledger;
+        let Some(((row, _), run)) = ledger.schedule(&self.workflow.name).zip(ledger.run_entry(id)) else {
+            return false;
+        };
+        let mut names = row.names().filter_map(|name| ScheduleName::parse(name).ok());
+        names.any(|name| id == name.job_of(run.time) || id == id_of_follower_run(&name, run.time, id.unix_ms()))
     }
 
     fn is_child_of_usual_run(&self, run: &Job) -> bool {

@@ -64,7 +64,7 @@ impl Waits {
             self.due.extend(ledger.open_waits_of(id, None));
             self.wake(WakeOn::Child(id), usize::MAX);
             if let Some(run) = ledger.run_entry(id).filter(|run| run.state.is_terminal()) {
-                self.wake(WakeOn::EndOfRun(run.workflow.clone()), usize::MAX);
+                self.wake(WakeOn::EndOfRun(ledger.first_name(&run.workflow).to_owned()), usize::MAX);
             }
         }
         self.due.pop_first()
@@ -95,7 +95,7 @@ impl Waits {
 
         self.wake(WakeOn::ItemSlot(GroupId::of(id)), 1);
         if let Some(wait) = ledger.job(id).filter(|job| job.child_id().is_some()) {
-            self.wake(WakeOn::EndOfRun(look::other_workflow(&wait)), usize::MAX);
+            self.wake(WakeOn::EndOfRun(ledger.first_name(&look::other_workflow(&wait)).to_owned()), usize::MAX);
         }
     }
 }

@@ -10,7 +10,28 @@ use relais_formats::{CopyFields, FilingTask, Record};
 use relais_protocol::jobs::job::Job;
 use relais_protocol::jobs::kind::JobKind;
 use relais_protocol::jobs::state::JobState;
+use relais_protocol::time::UnixMs;
 use relais_spec::json::Json;
+
+/// Returns when and with which result the rounds of a run filed its file, oldest first.
+pub(crate) fn filings(ledger: &Ledger, run: &Job) -> Vec<(Option<UnixMs>, Json)> {
+    let filing = |job: Job| {
+        let name = &job.role().step()?.name;
+        let is_filing = Filing::ALL.iter().any(|filing| filing.step_name() == name);
+        let result = job.result.as_deref().filter(|_| is_filing && job.state == JobState::Succeeded)?;
+        let result = Json::parse(result).ok()?;
+        result.given(FilingTask::PATH).is_some().then_some((job.finished_at, result))
+    };
+    let mut all: Vec<_> = ledger.step_jobs(run.id, JobKind::Copy).filter_map(filing).collect();
+    all.sort_by_key(|(time, _)| *time);
+    all
+}
+
+/// Returns whether a run has moved its file out of the inbox.
+#[must_use]
+pub fn has_filed(ledger: &Ledger, run: &Job) -> bool {
+    !filings(ledger, run).is_empty()
+}
 
 /// A run's file that is no longer in the inbox.
 pub(crate) struct FiledFile<'a> {
@@ -21,13 +42,7 @@ pub(crate) struct FiledFile<'a> {
 impl<'a> FiledFile<'a> {
     pub(crate) fn of(ledger: &Ledger, workflow: &'a Workflow, run: &Job) -> Option<Self> {
         let inbox = workflow.inbox.as_ref().filter(|_| run.rerun > 0)?;
-        let new_path = |job: Job| {
-            let name = &job.role().step()?.name;
-            let is_filing = Filing::ALL.iter().any(|filing| filing.step_name() == name);
-            let result = job.result.as_deref().filter(|_| is_filing && job.state == JobState::Succeeded)?;
-            Some((job.finished_at, Json::parse(result).ok()?.given(FilingTask::PATH)?))
-        };
-        let (_, path) = ledger.step_jobs(run.id, JobKind::Copy).filter_map(new_path).max_by_key(|(time, _)| *time)?;
+        let path = filings(ledger, run).pop()?.1.get(FilingTask::PATH);
         Some(Self { inbox, path })
     }
 

@@ -88,7 +88,7 @@ fn call_of(ledger: &Ledger, child: &Job) -> Option<Call> {
     let current = run.receipt_of(&parent.step);
     // A person can continue a child that a repeat has replaced. It must not take the receipts of its successor.
     let rounds = if first_round < current.first { ReceiptRounds::since(first_round) } else { current };
-    let workflow = child.role().workflow_run()?.version.workflow.clone();
+    let workflow = ledger.first_name(&child.role().workflow_run()?.version.workflow).to_owned();
     Some(Call { run, step: parent.step.clone(), wait, rounds, workflow })
 }
 

@@ -5,6 +5,7 @@ mod restart;
 
 use crate::definition::links::Wait;
 use crate::definition::{Step, Workflow};
+use crate::run::filed::has_filed;
 use crate::run::locks::Locks;
 use crate::run::rules::{Gate, gate, is_unfinished};
 use crate::run::state::{Progress, Source, StepState, groups_of, unfinished_children};
@@ -55,6 +56,8 @@ pub enum Reason {
     Marked,
     /// The run loads its data again, for this cause.
     Restarted(String),
+    /// It fetched the run's file, which somebody may have corrected since.
+    Refetched,
 }
 
 impl fmt::Display for Reason {
@@ -67,6 +70,7 @@ impl fmt::Display for Reason {
                  recovered from a split",
             ),
             Self::Marked => f.write_str("it is marked as done"),
+            Self::Refetched => f.write_str("the run's file may have been corrected"),
             Self::New => f.write_str("it is new"),
             Self::Changed => f.write_str("its definition or files changed"),
             Self::Restarted(cause) => write!(f, "the run has to reload its data, because {cause}"),
@@ -234,6 +238,17 @@ fn plan_with<S: Source>(
     if run.has_unknown_outcome() {
         plan.warnings.push(format!("the outcome of this run is unknown, {MAY_REPEAT_WORK}"));
     }
+    // Fetching again is harmless as long as no step has finished with the earlier copy.
+    let must_fetch_again = |at: usize| {
+        let step = &new.steps[at];
+        let has_used_it = |(later, past): (&Step, &Option<Past<'_>>)| {
+            let has_success = |past: &Past<'_>| past.progress == Progress::Succeeded || past.succeeded_items > 0;
+            later.comes_after(at) && later.filing.is_none() && past.as_ref().is_some_and(has_success)
+        };
+        let reads_file = new.inbox.as_ref().zip(step.copy()).is_some_and(|(inbox, copy)| inbox.is_read_by(copy));
+        let is_unused = !new.steps.iter().zip(&pasts).any(has_used_it);
+        reads_file && step.delivers() && is_unused && wish.marked.is_empty() && has_filed(&source.ledger(), run)
+    };
     let mut receipts = NextReceipts::new(run, new, wish);
     let mut is_repeated = vec![false; new.steps.len()];
     // How each step ends if all that start succeed.
@@ -254,6 +269,7 @@ fn plan_with<S: Source>(
             (Some(past), _) if !past.counts_for(step, wish) => Reason::Changed,
             (Some(past), _) if past.has_void_success => Reason::Outdated,
             (Some(past), _) if past.is_unfinished => Reason::Unfinished,
+            (Some(past), _) if past.progress == Progress::Succeeded && must_fetch_again(at) => Reason::Refetched,
             (Some(past), _) => {
                 plan.rounds.insert(step.name.clone(), run.rounds_of(&step.name));
                 expected[at] = past.progress;
@@ -282,8 +298,8 @@ fn plan_with<S: Source>(
 
         let has_void_success = past.is_some_and(|past| past.has_void_success) && reason != Reason::Marked;
         let has_success = progress == Progress::Succeeded || has_void_success || succeeded_items > 0 && !keeps_items;
-        // Moving the run's file once more repeats no work.
-        let repeats_success = has_success && step.filing.is_none();
+        // Moving or fetching the run's file once more repeats no work.
+        let repeats_success = has_success && step.filing.is_none() && reason != Reason::Refetched;
         let must_keep = repeats_success && wish.keeps_succeeded && !restart.repeats(at);
         if must_keep && is_only_for_version(old, new, &pasts, at, &reason, wish) {
             return Err(PlanError::CannotKeep(step.name.clone()));

@@ -257,8 +257,12 @@ fn a_merge_in_another_workflow_is_rejected() {
     let child = read("child", json!({"pull": {"copy": steps["pull"]["copy"]}}));
     let parent =
         read("parent", json!({"clear": steps["clear"], "pull": {"workflow": "child"}, "merge": steps["merge"]}));
-    assert!(crate::links::check(&[&parent, &child])[0].detail.contains("advances before `etl.stage` is merged"));
-    assert!(crate::links::check(&[&parent, &read("child", steps)]).is_empty());
+    assert!(
+        crate::links::check(&[&parent, &child], &Default::default())[0]
+            .detail
+            .contains("advances before `etl.stage` is merged")
+    );
+    assert!(crate::links::check(&[&parent, &read("child", steps)], &Default::default()).is_empty());
 }
 
 fn load_of_day() -> Value {
@@ -284,8 +288,12 @@ fn a_downstream_merge_is_rejected_because_it_holds_no_lock() {
     let follower = read(json!({"workflow": "w", "on": {"after": {"workflows": ["fill"]}}, "steps": {"merge": merge}}));
     let caller = read(json!({"workflow": "w", "steps": {"pull": {"workflow": "fill"}, "merge": merge}}));
 
-    assert!(crate::links::check(&[&filler, &follower])[0].detail.contains("could replace the rows in `stage`"));
-    assert!(crate::links::check(&[&filler, &caller]).is_empty());
+    assert!(
+        crate::links::check(&[&filler, &follower], &Default::default())[0]
+            .detail
+            .contains("could replace the rows in `stage`")
+    );
+    assert!(crate::links::check(&[&filler, &caller], &Default::default()).is_empty());
 }
 
 #[test]
@@ -306,5 +314,35 @@ fn a_placeholder_that_nothing_expands_is_rejected() {
         (json!({"run": "cp a $HOME"}), ""),
     ] {
         rejects(&json!({"a": step}), words);
+    }
+}
+
+#[test]
+fn a_load_must_not_read_its_own_archive() {
+    for (archive, exclude, words) in [
+        ("in/archive/", json!([]), r#"exclude: ["/archive/"]"#),
+        ("in/archive/${{ run.date }}/", json!(["*.tmp"]), "load them again"),
+        ("in/archive/", json!(["/archive/"]), ""),
+        ("in/archive/", json!(["archive/**"]), ""),
+        ("in/_done/", json!([]), ""),
+        ("archive/", json!([]), ""),
+    ] {
+        let at = |path: &str| json!({"connection": "share", "path": path});
+        let from = json!({"connection": "share", "path": "in/", "format": "csv", "exclude": exclude});
+        let steps = json!({
+            "load": {"copy": {"from": from, "to": {"connection": "dwh", "table": "t"}}},
+            "move": {"needs": "load", "copy": {"mode": "move", "from": at("in/"), "to": at(archive)}},
+        });
+        rejects(&steps, words);
+    }
+}
+
+#[test]
+fn two_exports_must_not_share_a_directory_of_artifacts() {
+    let export = |table: &str, path: &str| json!({"from": {"connection": "db", "table": table}, "to": {"path": path, "format": "csv"}});
+    for (path, words) in [("out/", "would replace the files that `a` exports"), ("out/customers/", "")] {
+        let steps =
+            json!({"a": {"copy": export("orders", "out/")}, "b": {"needs": "a", "copy": export("customers", path)}});
+        rejects(&steps, words);
     }
 }

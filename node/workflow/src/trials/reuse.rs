@@ -97,7 +97,7 @@ impl TrialPlan {
 
     fn go_on_from(&mut self, source: &impl Source, new: &Workflow, earlier: Earlier<'_>) -> Result<(), String> {
         let Earlier { run, workflow: old } = earlier;
-        if old.name != new.name {
+        if !source.ledger().is_same_name(&old.name, &new.name) {
             return Err(format!("run {} belongs to workflow `{}`; specify a run of `{}`", run.id, old.name, new.name));
         }
         if !run.state.is_terminal() {

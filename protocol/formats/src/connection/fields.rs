@@ -102,7 +102,7 @@ record! {
         client_id: Templated<String> = name().only_for(AZURE),
         /// The URL used to authenticate the service principal.
         login_endpoint: Templated<String> =
-            parsed(types::text(), path::endpoint).or("https://login.microsoftonline.com".to_owned()).only_for(AZURE),
+            parsed(types::text(), path::endpoint).or(path::ENTRA_ENDPOINT.to_owned()).only_for(AZURE),
         /// The service principal's client secret.
         client_secret: Templated<Secret> = credential().only_for(AZURE),
         /// The storage account key.

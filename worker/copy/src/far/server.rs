@@ -42,7 +42,7 @@ impl Grant {
         let is_probe = |name: &str| is_near(name) && is_marker(name);
         let has_bad_rows = |name: &str| {
             self.bad_rows.as_ref().is_some_and(|folder| is_below(name, folder))
-                && split(name).1.starts_with("_bad-rows-")
+                && split(name).1.starts_with(crate::store::BAD_ROWS)
         };
         match call {
             Call::Stat(name)

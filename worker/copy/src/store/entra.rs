@@ -1,11 +1,10 @@
-//! Gets the access tokens of a service principal from Microsoft Entra ID, with the client credentials flow of OAuth 2.
+//! Keeps a service principal's access token for Azure Storage fresh.
 
 use super::Settings;
-use crate::error::{Error, Kind, Result};
+use crate::error::{Kind, Result};
 use relais_formats::ServicePrincipal;
-use relais_worker::http_client::error_text;
+use relais_worker::entra::{LoginFailed, TokenRequest};
 use reqwest::Client;
-use serde_json::Value;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -38,31 +37,15 @@ impl Login {
 
     async fn request(&self, client: &Client) -> Result<(String, Instant)> {
         let ServicePrincipal { token_url, client_id, .. } = &self.principal;
-        let form = [
-            ("grant_type", "client_credentials"),
-            ("client_id", client_id),
-            ("client_secret", &self.secret),
-            ("scope", SCOPE),
-        ];
-        let broken = |error| -> Error {
-            Kind::Unreachable.because(format!(
-                "{}; check that `login_endpoint` is correct and reachable from this node",
-                error_text(error)
-            ))
-        };
+        let request = TokenRequest { url: token_url, client_id, client_secret: &self.secret, scope: SCOPE };
         let asked_at = Instant::now();
-        let response = client.post(token_url).form(&form).timeout(self.timeout).send().await.map_err(broken)?;
-        let status = response.status();
-        let answer: Value = serde_json::from_slice(&response.bytes().await.map_err(broken)?).unwrap_or_default();
-        if let (Some(token), Some(seconds)) = (answer["access_token"].as_str(), answer["expires_in"].as_u64())
-            && token.bytes().all(|byte| byte.is_ascii_graphic())
-        {
-            return Ok((token.to_owned(), asked_at + Duration::from_secs(seconds.min(86_400) / 2)));
+        match request.send(client, self.timeout).await {
+            Ok((token, lifetime)) => Ok((token, asked_at + lifetime / 2)),
+            Err(LoginFailed { status: None, reason }) => Err(Kind::Unreachable.because(reason)),
+            Err(LoginFailed { status: Some(status), reason }) => {
+                let is_transient = status == 429 || status.is_server_error();
+                Err(if is_transient { Kind::Transient } else { Kind::Fatal }.because(reason))
+            }
         }
-        let cause = answer["error_description"].as_str().and_then(|text| text.lines().next()).unwrap_or("no token");
-        let kind = if status == 429 || status.is_server_error() { Kind::Transient } else { Kind::Fatal };
-        Err(kind.because(format!(
-            "the server returned {status} ({cause:.300}); check `tenant_id`, `client_id` and `client_secret`"
-        )))
     }
 }

@@ -16,7 +16,7 @@ use crate::report::Action;
 use crate::seen::{FULL, MovedFolder, Seen};
 use crate::store::{Entry, split};
 use relais_copy_tables::{self as tables, Delivery, Loader, Login};
-use relais_formats::{Commit, Load, SEEN_VARIABLE};
+use relais_formats::{Commit, InboxDelivery, Load, SEEN_VARIABLE};
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
 
@@ -162,7 +162,10 @@ impl<'a> NewFiles<'a> {
             return None;
         }
         let (key, path, modified) = match &task.inbox.delivery {
-            Some(own) if split(&own.path).1 == split(&file.name).1 => (own.key.as_str(), &own.path, None),
+            Some(InboxDelivery { key, path: None, .. }) => (key.as_str(), &file.name, file.modified),
+            Some(InboxDelivery { key, path: Some(path), .. }) if split(path).1 == split(&file.name).1 => {
+                (key.as_str(), path, None)
+            }
             _ => (self.attempt.key_of_files()?, &file.name, file.modified),
         };
         Some(Delivery {

@@ -189,6 +189,81 @@ fn each_delivery_arrives_once_while_runs_fail_and_nodes_die() {
     }
 }
 
+#[test]
+#[ignore = "needs sqlite3"]
+fn a_corrected_file_is_loaded_before_it_counts_as_done() {
+    let mut intake = with_inbox(vec![Node::start("--slots 4")]);
+    let mut workflow = inbox_workflow(&intake.share);
+    workflow["steps"] = json!({
+        "fetch": {"copy": {"from": at("${{ params.file }}"), "to": {"path": "in/"}}},
+        "load": {"needs": "fetch",
+            "copy": {"from": {"path": "in/", "format": "csv"}, "to": {"connection": "dwh", "table": "t"}}},
+        "check": {"needs": "load", "cwd": &*intake.share, "run": "test -s open"},
+    });
+    intake.nodes[0].home.write("project/intake.yaml", &workflow.to_string(), THEN);
+    intake.nodes[0].run("apply project");
+
+    intake.deliver("a.csv", "wrong\n1\n");
+    let run = intake.await_runs(1);
+    intake.share.write("failed/a.csv", "id\n1\n", THEN + 500);
+    intake.retry(&run);
+    assert_eq!((&intake.await_runs(1)["state"], intake.ids()), (&json!("succeeded"), vec![1]));
+
+    // Once the rows are in the table, only a person can decide to load the file again.
+    intake.set_open(false);
+    intake.deliver("b.csv", "id\n2\n");
+    let run = intake.await_runs(2);
+    intake.share.write("failed/b.csv", "id\n2\n3\n", THEN + 500);
+    intake.set_open(true);
+    intake.retry(&run);
+    let run = intake.await_runs(2);
+    assert!(run["state"] == "failed" && run.to_string().contains("--from fetch"), "{run}");
+    assert_eq!(intake.files_in("failed"), ["failed/b.csv"]);
+}
+
+#[test]
+#[ignore = "needs sqlite3"]
+fn a_failed_file_that_is_moved_back_gets_a_new_run() {
+    let mut intake = with_inbox(vec![Node::start("--slots 4")]);
+    intake.set_open(false);
+    intake.deliver("a.csv", "id\n1\n");
+    intake.await_runs(1);
+    // Another delivery shows that a scan has seen the inbox without the file.
+    intake.deliver("b.csv", "id\n2\n");
+    intake.await_runs(2);
+
+    intake.set_open(true);
+    std::fs::rename(intake.share.join("failed/a.csv"), intake.share.join("in/a.csv")).unwrap();
+    assert_eq!((&intake.await_runs(3)["state"], intake.ids()), (&json!("succeeded"), vec![1]));
+}
+
+#[test]
+#[ignore = "needs sqlite3"]
+fn files_that_a_failed_run_left_behind_are_not_loaded_again() {
+    let mut intake = with_inbox(vec![Node::start("--slots 4")]);
+    let from = json!({"connection": "share", "path": "in/", "format": "json"});
+    let steps = json!({
+        "load": {"copy": {"from": from, "to": {"connection": "dwh", "table": "t"}}},
+        "check": {"needs": "load", "cwd": &*intake.share, "run": "test -s open"},
+        "clean": {"needs": "check", "delete": at("in/*.json")},
+    });
+    intake.nodes[0].home.write("project/intake.yaml", &json!({"workflow": "intake", "steps": steps}).to_string(), THEN);
+    intake.nodes[0].run("apply project");
+
+    intake.set_open(false);
+    intake.deliver("same.json", r#"[{"id": 1}]"#);
+    intake.deliver("grown.json", "[\n {\"id\": 2},\n {\"id\": 3}\n]\n");
+    intake.deliver("_hidden.json", r#"[{"id": 9}]"#);
+    intake.nodes[0].run("run intake");
+    assert_eq!(intake.await_runs(1)["state"], "failed");
+
+    intake.set_open(true);
+    intake.deliver("grown.json", "[\n {\"id\": 2},\n {\"id\": 3},\n {\"id\": 4}\n]\n");
+    intake.nodes[0].run("run intake --wait");
+    assert_eq!(intake.ids(), [1, 2, 3, 4]);
+    assert!(intake.share.join("in/_hidden.json").exists() && !intake.share.join("in/same.json").exists());
+}
+
 fn incremental_load() -> Value {
     let from = json!({"connection": "share", "path": "in/", "format": "csv", "modified": {"since": "last_success"}});
     json!({"copy": {"from": from, "to": {"connection": "dwh", "table": "t"}}})

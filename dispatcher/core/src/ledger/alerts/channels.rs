@@ -4,6 +4,7 @@ use crate::ledger::Ledger;
 use relais_protocol::access::document::DocumentKind;
 use relais_protocol::alerts::alert::Subject;
 use relais_protocol::alerts::alert_state::WorkKind;
+use relais_protocol::feature::Feature;
 use relais_protocol::record::Record;
 use relais_protocol::time::UnixMs;
 use std::collections::BTreeSet;
@@ -41,18 +42,21 @@ impl Ledger {
         Some(Record::AlertCondition(Box::new(Subject::Channel(name.to_owned())), WorkKind::Subject, error))
     }
 
-    /// Returns whether alerts are configured, but none of their channels can deliver.
+    /// Returns whether none of the cluster's channels can deliver. Without those, the channels of all other rules count.
     #[must_use]
     pub fn are_all_channels_broken(&self) -> bool {
-        let channels = self.alert_channels();
+        let defaults = &self.settings().alert_to;
+        let channels = if defaults.is_empty() { self.alert_channels() } else { defaults.iter().collect() };
         !channels.is_empty() && channels.iter().all(|name| self.is_broken(name))
     }
 
-    /// Returns the channels that are told that `broken` can't deliver: the cluster's defaults, or else all other alert channels.
+    /// Returns the cluster's channels that can be told that `broken` can't deliver.
     pub(super) fn channels_other_than(&self, broken: &str) -> Vec<String> {
         let works = |name: &&String| *name != broken && !self.is_broken(name);
         let defaults: Vec<String> = self.settings().alert_to.iter().filter(works).cloned().collect();
-        if defaults.is_empty() { self.alert_channels().into_iter().filter(works).cloned().collect() } else { defaults }
+        // Entries of 0.9.0 fall back on the channels of the teams.
+        let falls_back = defaults.is_empty() && !self.entry_has(Feature::Checkups);
+        if falls_back { self.alert_channels().into_iter().filter(works).cloned().collect() } else { defaults }
     }
 
     fn is_broken(&self, name: &str) -> bool {

@@ -8,13 +8,17 @@ use relais_protocol::alerts::alert_state::{AlertState, Pace};
 use relais_protocol::ids::JobId;
 use relais_protocol::jobs::job::Job;
 use relais_protocol::time::UnixMs;
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]
 pub(in crate::ledger) struct Alerts {
     /// All alerts by id, also the closed ones.
     pub(super) states: BTreeMap<String, AlertState>,
+    /// The alerts by [message group](AlertState::message_group).
     pub(super) groups: BTreeMap<String, Group>,
+    /// The alerts by the group of their subject, which limits their number.
+    pub(super) subjects: BTreeMap<String, Group>,
     pub(super) due_groups: BTreeSet<(UnixMs, String)>,
     /// When each incident is due, by its key.
     pub(in crate::ledger) incidents: BTreeMap<String, UnixMs>,
@@ -35,7 +39,7 @@ pub(in crate::ledger) struct Waiting {
     pub(super) is_refused: bool,
 }
 
-/// The ids of the alerts that share their messages.
+/// The ids of some alerts.
 #[derive(Default)]
 pub(super) struct Group {
     pub(super) size: usize,
@@ -103,9 +107,16 @@ impl Alerts {
     fn index_alert(&mut self, id: &str, state: Option<AlertState>) {
         if let Some(before) = self.states.remove(id) {
             self.change_group(before.message_group(), |group| group.remove(id, &before));
+            if let Entry::Occupied(mut listed) = self.subjects.entry(before.alert.subject.group()) {
+                listed.get_mut().remove(id, &before);
+                if listed.get().size == 0 {
+                    listed.remove();
+                }
+            }
         }
         if let Some(state) = state {
             self.change_group(state.message_group(), |group| group.add(id, &state));
+            self.subjects.entry(state.alert.subject.group()).or_default().add(id, &state);
             self.states.insert(id.to_owned(), state);
         }
     }

@@ -6,7 +6,7 @@ use crate::ledger::Ledger;
 use relais_protocol::access::document::{DocumentChange, DocumentKind};
 use relais_protocol::alerts::alert::{ALERTS_MAX, Alert, AlertEvent, Cause, Subject, to_text};
 use relais_protocol::alerts::alert_jobs::JobsWithoutSuccess;
-use relais_protocol::alerts::alert_state::{AlertState, ClosedBy, Closure, LOST_NODES, Work, WorkKind};
+use relais_protocol::alerts::alert_state::{AlertState, ClosedBy, Closure, Work, WorkKind};
 use relais_protocol::feature::Feature;
 use relais_protocol::reason::Reason;
 use relais_protocol::record::Outcome;
@@ -28,6 +28,17 @@ fn overflow(target: Target) -> Target {
     Target { subject, work: Work::identified(WorkKind::Others, &target.to.join(",")), listed: None, ..target }
 }
 
+/// Returns the group in which the definitions of a queue share their messages, since one incident often hits them all.
+///
+/// Alerts about single runs or nodes stay apart. A flood of those would slow down the news about other definitions.
+fn batch_of(state: &AlertState) -> Option<String> {
+    let is_of_definition =
+        matches!(state.alert.subject, Subject::Schedule(_) | Subject::Workflow(_) | Subject::Service(_));
+    let queue =
+        state.facts.queue.as_ref().filter(|_| is_of_definition && state.work.identity == 0 && !state.to.is_empty())?;
+    Some(format!("queue/{queue}/{}", state.to.join(",")))
+}
+
 impl Ledger {
     /// Returns all alerts by id, also those that were closed lately.
     pub fn alerts(&self) -> impl Iterator<Item = &AlertState> {
@@ -36,13 +47,8 @@ impl Ledger {
 
     /// Returns the open alerts of a subject's group.
     pub fn open_alerts_of<'a>(&'a self, subject: &Subject) -> impl Iterator<Item = &'a AlertState> + use<'a> {
-        let ids = self.alerts.groups.get(&subject.group()).into_iter().flat_map(|group| &group.open);
-        let loss = match subject {
-            Subject::Node(_) => self.alert_of(subject, &Work::only(WorkKind::Subject)),
-            _ => None,
-        };
-        let shared_loss = loss.filter(|state| state.is_open() && state.message_group() == LOST_NODES);
-        ids.filter_map(|id| self.alerts.states.get(id)).chain(shared_loss)
+        let ids = self.alerts.subjects.get(&subject.group()).into_iter().flat_map(|group| &group.open);
+        ids.filter_map(|id| self.alerts.states.get(id))
     }
 
     pub(super) fn alert_of(&self, subject: &Subject, work: &Work) -> Option<&AlertState> {
@@ -104,6 +110,9 @@ impl Ledger {
             state.facts = target.facts;
         }
 
+        if state.batch.is_none() && self.entry_has(Feature::Checkups) {
+            state.batch = batch_of(&state);
+        }
         state.alert.event = event;
         state.alert.count += 1;
         state.failed_at = self.now();
@@ -145,7 +154,7 @@ impl Ledger {
 
     /// Returns whether the work can have an alert of its own. A full group forgets a closed one for it.
     fn make_room_for(&mut self, target: &Target) -> bool {
-        let Some(group) = self.alerts.groups.get(&target.subject.group()) else { return true };
+        let Some(group) = self.alerts.subjects.get(&target.subject.group()) else { return true };
         let limit = if self.alerts.states.len() < ALERTS_MAX { GROUP_MAX } else { GROUP_MAX_WHEN_FULL };
         let is_one_of_many =
             matches!(target.work.kind, WorkKind::Job | WorkKind::Run | WorkKind::Approval | WorkKind::OnNode);

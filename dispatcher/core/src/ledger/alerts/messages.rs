@@ -5,7 +5,7 @@ use super::timing::{self, DAY_MS};
 use crate::ledger::Ledger;
 use crate::planted::is_planted;
 use relais_protocol::access::document::{DocumentChange, DocumentKind};
-use relais_protocol::alerts::alert::{AlertEvent, to_text};
+use relais_protocol::alerts::alert::{AlertEvent, Subject, to_text};
 use relais_protocol::alerts::alert_message::{AlertMessage, Contents};
 use relais_protocol::alerts::alert_state::{AlertState, ClosedBy, Closure, Pace, WorkKind};
 use relais_protocol::reason::Reason;
@@ -87,7 +87,10 @@ impl Ledger {
         } else if state.closure.as_ref().is_some_and(|closure| closure.at < state.told.held_until) {
             // It has come and gone within a silence.
             state.told.is_news = false;
-        } else if is_reminder && state.work.kind != WorkKind::Worker && !self.trouble_goes_on(&state.alert.subject) {
+        } else if is_reminder
+            && !matches!(state.work.kind, WorkKind::Worker | WorkKind::StuckJobs)
+            && !self.trouble_goes_on(&state.alert.subject)
+        {
             state.told.held_until = now.plus(DAY_MS);
         }
     }
@@ -123,14 +126,18 @@ impl Ledger {
 
         for state in told {
             state.told.has_own_key |= with_own_key.contains(&state.id());
-            state.told.repeats = if state.told.is_news { 0 } else { state.told.repeats.saturating_add(1) };
-            state.told.is_news = false;
-            state.jobs.mark_reported();
-            state.told.untold = 0;
-            state.told.at = now;
-            state.told.channels.extend(state.to.iter().cloned());
+            self.mark_told(state);
         }
         !channels.is_empty()
+    }
+
+    pub(super) fn mark_told(&self, state: &mut AlertState) {
+        state.told.repeats = if state.told.is_news { 0 } else { state.told.repeats.saturating_add(1) };
+        state.told.is_news = false;
+        state.jobs.mark_reported();
+        state.told.untold = 0;
+        state.told.at = self.now();
+        state.told.channels.extend(state.to.iter().cloned());
     }
 
     /// Returns whether it has made a message. The end of an alert goes to all channels that have heard of it.
@@ -143,12 +150,18 @@ impl Ledger {
         let told: Vec<&mut AlertState> = due.iter_mut().filter(is_told).collect();
         let channels: BTreeSet<String> = told.iter().flat_map(|state| state.told.channels.clone()).collect();
 
+        let is_outage =
+            |state: &&mut AlertState| state.alert.subject == Subject::Majority && state.work.kind == WorkKind::Subject;
+        let missed_runs = if told.iter().any(is_outage) { self.take_missed_runs(&channels) } else { Vec::new() };
+
         for channel in &channels {
             let alerts: Vec<&AlertState> =
                 told.iter().map(|state| &**state).filter(|state| state.told.channels.contains(channel)).collect();
-            let mut contents = contents_of(&alerts, self.open_for(group, channel));
+            let own_missed_runs = missed_runs.iter().filter(|state| state.to.contains(channel));
+            let named: Vec<&AlertState> = alerts.iter().copied().chain(own_missed_runs).collect();
+            let mut contents = contents_of(&named, self.open_for(group, channel));
             contents.resolved_keys =
-                alerts.iter().filter(|state| state.told.has_own_key).map(|state| state.id()).collect();
+                alerts.iter().filter(|state| state.told.has_own_key).map(|state| state.key()).collect();
             if contents.still_open == 0 && pace.shared_key_at.remove(channel) {
                 contents.resolved_keys.push(group.to_owned());
             }

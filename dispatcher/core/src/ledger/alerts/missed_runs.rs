@@ -36,6 +36,7 @@ impl Ledger {
             state.failed_times.pop_first();
         }
         state.alert.cause.text = self.describe_missed_runs(&state);
+        self.wait_for_outage_report(&mut state);
         self.store_alert(&state);
     }
 

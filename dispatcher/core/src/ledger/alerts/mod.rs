@@ -20,7 +20,9 @@ mod messages;
 mod missed_runs;
 mod nodes;
 mod on_nodes;
+mod outage;
 mod overflow;
+mod renames;
 mod runs;
 mod silenced_nodes;
 mod silences;
@@ -125,7 +127,7 @@ impl Ledger {
                 schedule.is_some_and(|(row, _)| !row.paused)
             }
             Subject::Node(name) => self.nodes().any(|row| row.name == *name),
-            Subject::Backup => true,
+            Subject::Backup | Subject::Certificate(_) | Subject::Token(_) => true,
             Subject::Channel(name) => self.document(&DocumentKind::Channel.named(name)).is_some(),
             _ => false,
         }

@@ -118,6 +118,14 @@ impl Ledger {
         if self.alerts_by_work() {
             self.mend(&target);
             self.resolve_missed_runs(&target);
+            if target.has_usual_input {
+                self.end_condition(
+                    &target.subject,
+                    WorkKind::NoSuccess,
+                    ClosedBy::Recovery(Some(run.id)),
+                    Reason::default(),
+                );
+            }
         } else if is_well {
             self.resolve(&target.subject, Some(run.id));
         }
@@ -125,8 +133,9 @@ impl Ledger {
 
     /// A paused schedule is not late. Its failures stay.
     pub(in crate::ledger) fn alert_on_pause(&mut self, name: &ScheduleName) {
-        if let Some(target) = self.target_of_definition(name.as_str(), WorkKind::ScheduledRuns)
-            && let Some(state) = self.open_alert_of(&target.subject, &target.work)
+        let Some(target) = self.target_of_definition(name.as_str(), WorkKind::ScheduledRuns) else { return };
+        self.end_condition(&target.subject, WorkKind::NoSuccess, ClosedBy::Lapse, why::paused());
+        if let Some(state) = self.open_alert_of(&target.subject, &target.work)
             && state.alert.event == AlertEvent::Late
         {
             self.close_alert(state, ClosedBy::Lapse, why::paused());

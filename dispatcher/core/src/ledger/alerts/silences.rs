@@ -44,13 +44,14 @@ impl Ledger {
             self.remove_document(&id);
         }
 
-        self.change_document(DocumentChange::put(
-            DocumentKind::Silence.named(&silence.target.key()),
-            to_text(silence),
-            None,
-        ));
+        self.store_silence(silence);
         self.release_held_alerts();
         Outcome::Done
+    }
+
+    pub(super) fn store_silence(&mut self, silence: &Silence) {
+        let id = DocumentKind::Silence.named(&silence.target.key());
+        self.change_document(DocumentChange::put(id, to_text(silence), None));
     }
 
     /// The next definition with the same name may be another team's.

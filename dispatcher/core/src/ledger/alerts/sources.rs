@@ -15,6 +15,7 @@ use relais_protocol::jobs::spec::{JobSpec, QueueName};
 use relais_protocol::jobs::state::StateName;
 use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::Outcome;
+use relais_protocol::schedules::schedule::ScheduleName;
 use relais_protocol::services::service::STABLE_MS;
 use relais_protocol::time::{UnixMs, duration_text};
 
@@ -229,19 +230,30 @@ impl Ledger {
     }
 
     pub(in crate::ledger) fn alert_on_failed_service(&mut self, name: &str, cause: Cause) {
-        let Some(mut target) = self.target_of_definition(name, WorkKind::Subject) else { return };
+        self.report_service(name, WorkKind::Subject, cause);
+    }
+
+    fn report_service(&mut self, name: &str, kind: WorkKind, cause: Cause) {
+        let Some(mut target) = self.target_of_definition(name, kind) else { return };
         target.facts.node = cause.job.and_then(|id| self.node_name_of(&self.job(id)?));
         self.report(target, AlertEvent::Failed, cause);
     }
 
     /// A deploy that is rolled back is news, also if its service was in trouble before.
     pub(in crate::ledger) fn alert_on_rollback(&mut self, name: &str, cause: Cause) {
-        self.alert_on_failed_service(name, cause);
-        if let Some(mut state) = self.open_alert_of(&Subject::Service(name.to_owned()), &Work::only(WorkKind::Subject))
-        {
+        // An alert about the service as a whole would close as soon as the old version is healthy again.
+        let kind = if self.entry_has(Feature::SafeDeploys) { WorkKind::Rollback } else { WorkKind::Subject };
+        self.report_service(name, kind, cause);
+        if let Some(mut state) = self.open_alert_of(&Subject::Service(name.to_owned()), &Work::only(kind)) {
             state.told.is_news = !state.to.is_empty();
             self.store_alert(&state);
         }
+    }
+
+    /// Follows the success of a deploy that somebody asked for.
+    pub(in crate::ledger) fn alert_on_deploy(&mut self, name: &str) {
+        let subject = Subject::Service(name.to_owned());
+        self.end_condition(&subject, WorkKind::Rollback, ClosedBy::Recovery(None), Reason::default());
     }
 
     /// Follows the review of a service. `newest` is its newest job, if all its instances are proven.
@@ -281,6 +293,12 @@ impl Ledger {
             || (kind == WorkKind::Subject && self.incident(subject).is_some_and(|incident| incident.is_open()))
     }
 
+    pub(super) fn end_condition(&mut self, subject: &Subject, kind: WorkKind, reason: ClosedBy, note: Reason) {
+        if let Some(state) = self.alert_of(subject, &Work::only(kind)).filter(|_| self.has_condition(subject, kind)) {
+            self.close_alert(state.clone(), reason, note);
+        }
+    }
+
     /// Notes the beginning of lasting trouble, or with `None` its end.
     pub(in crate::ledger) fn note_condition(
         &mut self,
@@ -291,6 +309,8 @@ impl Ledger {
         let is_known = self.alerts_by_work() && self.has_condition(&subject, kind);
         match trouble {
             Some(_) if is_known => {}
+            // A run has succeeded since the record was proposed.
+            Some(_) if kind == WorkKind::NoSuccess && !self.owes_success(&subject) => {}
             Some(reason) => {
                 let has_failed = matches!(kind, WorkKind::Subject | WorkKind::Fitness);
                 let event = if has_failed { AlertEvent::Failed } else { AlertEvent::Late };
@@ -306,10 +326,15 @@ impl Ledger {
         Outcome::Done
     }
 
+    fn owes_success(&self, subject: &Subject) -> bool {
+        let stored = subject.name().and_then(|name| self.schedule(&ScheduleName::parse(name).ok()?));
+        stored.is_some_and(|(_, log)| log.health().owed.is_some())
+    }
+
     fn target_of_condition(&self, subject: Subject, kind: WorkKind) -> Option<Target> {
         let mut target = Target::new(subject.clone(), Work::only(kind), self.settings().alert_to.clone());
         match subject {
-            Subject::Workflow(name) => self.target_of_definition(&name, kind),
+            Subject::Workflow(name) | Subject::Schedule(name) => self.target_of_definition(&name, kind),
             Subject::Queue(name) => {
                 let rule = self.queues.alert_rule(&QueueName::parse(&name).ok()?);
                 target.to = rule.and_then(|rule| rule.to.clone()).unwrap_or(target.to);
@@ -317,6 +342,7 @@ impl Ledger {
                 Some(target)
             }
             Subject::Channel(name) => Some(Target { to: self.channels_other_than(&name), ..target }),
+            Subject::Certificate(_) | Subject::Token(_) => Some(target),
             // The status of the cluster shows its own trouble anyway.
             _ if target.to.is_empty() => None,
             Subject::Node(name) if kind == WorkKind::Subject && self.entry_has(Feature::EphemeralNodes) => {

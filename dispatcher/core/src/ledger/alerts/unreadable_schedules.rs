@@ -24,7 +24,7 @@ impl Ledger {
                 Ok(_) if has_alert => records.push(condition(subject, None)),
                 Err(error) if !has_alert && !row.paused => {
                     let why = format!("it won't run until you correct its schedule: {error}");
-                    // For a `Workflow` subject, the ledger looks up the definition by name. The alert then has the
+                    // Version 0.9.0 looks up the definition only for a `Workflow` subject. The alert then has the
                     // definition's real subject and channels, even if it is a plain schedule.
                     records.push(condition(Subject::Workflow(row.schedule.name.to_string()), Some(why)));
                 }

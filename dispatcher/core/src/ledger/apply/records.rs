@@ -46,6 +46,7 @@ impl Ledger {
             Record::Queue(change) => self.change_queue(position, *change),
             Record::ScheduleSet(change) => self.set_schedule(*change),
             Record::ScheduleRemoved(name) => self.remove_schedule(&name),
+            Record::ScheduleRenamed { from, to } => self.rename_schedule(&from, &to),
             Record::SchedulePaused { name, on } => self.pause_schedule(&name, on),
             Record::ScheduleTriggered { name, job, by, fields } => {
                 self.trigger_schedule(position, &name, job, by, &fields)

@@ -42,8 +42,8 @@ pub struct JobFilter {
     pub until: Option<UnixMs>,
     /// The job is a member of this group.
     pub group: Option<GroupId>,
-    /// The schedule with this name has made the job.
-    pub schedule: Option<String>,
+    /// The job was made by a schedule under one of these names.
+    pub schedule_names: Vec<String>,
     /// The job is a task with this name.
     pub task: Option<String>,
     /// The search finds the job.
@@ -65,7 +65,7 @@ impl JobFilter {
             && self.node.is_none_or(|node| job.attempts.last().is_some_and(|a| a.node == node))
             && self.since.is_none_or(|since| job.created_at >= since)
             && self.until.is_none_or(|until| job.created_at < until)
-            && self.schedule.as_deref().is_none_or(|name| job.schedule() == Some(name))
+            && (self.schedule_names.is_empty() || self.schedule_names.iter().any(|name| job.schedule() == Some(name)))
             && self.task.as_ref().is_none_or(|task| options.requires.fields.task() == Some(task))
             && self.search.as_ref().is_none_or(|search| search.finds(job))
     }

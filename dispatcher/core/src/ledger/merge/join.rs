@@ -293,6 +293,7 @@ pub(in crate::ledger) fn join_logs(a: &FiringLog, b: &FiringLog) -> FiringLog {
     };
     let successes = [a, b].into_iter().filter_map(|log| log.fields.last_successes().cloned());
     joined.fields.extend(successes.reduce(|one, other| one.with(other.0)).map(field::LastSuccesses));
+    joined.fields.extend(a.fields.usual_duration().max(b.fields.usual_duration()).copied().map(field::UsualDuration));
     joined.set_waiting(a.waiting().iter().chain(b.waiting()).copied().collect());
     joined
 }

@@ -70,7 +70,8 @@ impl Ledger {
 
         // The retry of an old run would be late the moment it starts.
         let is_first_round = |id: JobId| self.job(id).is_some_and(|job| job.rerun == 0);
-        let running = self.alerts.open_runs(row.schedule.name.as_str(), from).find(|(_, id)| is_first_round(*id));
+        let running =
+            row.names().filter_map(|name| self.alerts.open_runs(name, from).find(|(_, id)| is_first_round(*id)));
         health.owed.into_iter().chain(running.map(|(time, _)| time)).min()
     }
 
@@ -109,11 +110,12 @@ impl Ledger {
 
     /// Follows a change of a rule that schedules may inherit.
     pub(in crate::ledger) fn update_late_times(&mut self) {
-        let has_open_run = |log: &FiringLog| self.alerts.open_runs(log.name.as_str(), UnixMs(0)).next().is_some();
-        let may_be_late = |log: &FiringLog| {
-            log.health().owed.is_some() || (self.entry_has(Feature::MissingWork) && has_open_run(log))
+        let has_open_run =
+            |row: &ScheduleRow| row.names().any(|name| self.alerts.open_runs(name, UnixMs(0)).next().is_some());
+        let may_be_late = |row: &ScheduleRow, log: &FiringLog| {
+            log.health().owed.is_some() || (self.entry_has(Feature::MissingWork) && has_open_run(row))
         };
-        let owing = self.schedules.all().filter(|(_, log)| may_be_late(log));
+        let owing = self.schedules.all().filter(|(row, log)| may_be_late(row, log));
         for name in owing.map(|(_, log)| log.name.clone()).collect::<Vec<_>>() {
             self.review_health(&name);
         }
@@ -194,7 +196,10 @@ impl Ledger {
                 }
                 _ => {}
             },
-            Some(StateName::Succeeded) => self.run_succeeded(name, run),
+            Some(StateName::Succeeded) => {
+                self.note_duration(name, run, end);
+                self.run_succeeded(name, run);
+            }
             Some(StateName::Failed) if self.entry_has(Feature::AlertsByWork) && self.was_rejected(run.id) => {
                 let (pays, is_owed) = (self.stands_for_scheduled_run(run), self.owed_firings());
                 self.change_health(name, |health, log| {

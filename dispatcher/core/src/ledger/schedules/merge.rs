@@ -1,11 +1,13 @@
 //! Exports and merges schedules after a split.
 
 use super::Entry;
+use super::renames::add_former_names;
 use crate::ledger::merge::join::{join_logs, join_schedules};
 use crate::ledger::merge::{ChunkBuilder, Split};
 use crate::ledger::{Event, Ledger};
 use relais_protocol::cluster::history::Stamp;
 use relais_protocol::cluster::merge::{MergeRow, Merged};
+use relais_protocol::fields::field;
 use relais_protocol::reason::why;
 use relais_protocol::schedules::schedule::{FiringLog, ScheduleRow};
 
@@ -18,10 +20,11 @@ impl Ledger {
         merged: &mut Merged,
     ) {
         let since = split.since;
-        let name = row.schedule.name.clone();
-        if self.tombstones.has_schedule(&name, row.defined) {
+        if self.tombstones.has_schedule(&row.schedule.name, row.defined) {
             return;
         }
+        let (row, log) = self.align_names(row, log);
+        let name = row.schedule.name.clone();
         let stamp = self.stamp();
         let joined = match self.schedules.entries.get(&name) {
             None => Entry { row, log },
@@ -29,6 +32,9 @@ impl Ledger {
                 let both_changed = own.row.defined > since && row.defined > since && own.row.defined != row.defined;
                 let mut joined =
                     Entry { row: join_schedules(&own.row, &row, split.order), log: join_logs(&own.log, &log) };
+                joined.row.fields.remove::<field::FormerNames>();
+                let former_names = own.row.former_names().iter().chain(row.former_names());
+                add_former_names(&mut joined.row, former_names.map(String::as_str));
                 (joined.row.changed, joined.log.changed) = (own.row.changed, own.log.changed);
                 let is_news = joined.row != own.row || joined.log != own.log;
                 if both_changed {
@@ -61,6 +67,7 @@ impl Ledger {
             removed.row.jobs_with_files().iter().for_each(|job| self.release_files(job));
             self.release_runs_of(&removed.row.schedule, &removed.log);
             self.close_alerts_of(&Self::subject_of_definition(&removed.row.schedule), &why::deleted());
+            self.follow_renames();
             self.events.push(Event::Schedule(removed.row.schedule.name));
         }
     }

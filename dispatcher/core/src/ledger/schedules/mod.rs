@@ -14,6 +14,8 @@ mod health;
 mod last_success;
 mod linked_runs;
 mod merge;
+mod no_success;
+mod renames;
 mod scheduled_runs;
 mod status;
 
@@ -70,6 +72,8 @@ impl Entry {
 #[derive(Default)]
 pub(in crate::ledger) struct Schedules {
     entries: BTreeMap<ScheduleName, Entry>,
+    /// The current name for each former one.
+    renames: BTreeMap<String, ScheduleName>,
     changed_rows: BTreeSet<ScheduleName>,
     changed_logs: BTreeSet<ScheduleName>,
     /// The schedules by the time at which they become late.
@@ -86,7 +90,10 @@ impl Schedules {
         // Both rows are always written together, so a schedule without a log is invalid.
         let entry = |(name, row)| logs.remove(&name).map(|log| (name, Entry { row, log }));
         let entries: BTreeMap<_, _> = schedules.into_iter().filter_map(entry).collect();
-        Ok(Self { late: entries.values().filter_map(Entry::late_key).collect(), entries, ..Self::default() })
+        let mut loaded =
+            Self { late: entries.values().filter_map(Entry::late_key).collect(), entries, ..Self::default() };
+        loaded.index_renames();
+        Ok(loaded)
     }
 
     /// Returns the schedule that becomes late first, with that time.
@@ -95,6 +102,7 @@ impl Schedules {
     }
 
     fn set_health(&mut self, name: &ScheduleName, health: Health, stamp: Stamp) {
+        let name = &self.resolve(name).clone();
         self.unindex(name);
         if let Some(log) = self.log(name, stamp) {
             log.fields.set(field::Health(health));
@@ -113,7 +121,7 @@ impl Schedules {
     }
 
     fn find(&self, name: &ScheduleName) -> Option<(&ScheduleRow, &FiringLog)> {
-        self.entries.get(name).map(|entry| (&entry.row, &entry.log))
+        self.entries.get(self.resolve(name)).map(|entry| (&entry.row, &entry.log))
     }
 
     pub(in crate::ledger) fn changed_bytes(&self) -> usize {
@@ -160,20 +168,29 @@ impl Schedules {
         self.changed_logs.insert(name.clone());
         self.unindex(&name);
         self.late.extend(entry.late_key());
+        let affects_renames = !entry.row.former_names().is_empty() || self.renames.contains_key(name.as_str());
         self.entries.insert(name, entry);
+        if affects_renames {
+            self.index_renames();
+        }
     }
 
     fn remove(&mut self, name: &ScheduleName) -> Option<Entry> {
         self.changed_rows.insert(name.clone());
         self.changed_logs.insert(name.clone());
         self.unindex(name);
-        self.entries.remove(name)
+        let removed = self.entries.remove(name)?;
+        if !self.renames.is_empty() {
+            self.index_renames();
+        }
+        Some(removed)
     }
 
     /// Returns the log for a change. `stamp` marks it as changed.
     fn log(&mut self, name: &ScheduleName, stamp: Stamp) -> Option<&mut FiringLog> {
-        let log = &mut self.entries.get_mut(name)?.log;
-        self.changed_logs.insert(name.clone());
+        let name = self.resolve(name).clone();
+        let log = &mut self.entries.get_mut(&name)?.log;
+        self.changed_logs.insert(name);
         log.changed = stamp;
         Some(log)
     }
@@ -213,6 +230,9 @@ impl Ledger {
             return Outcome::Refused(Refusal::FileMissing);
         }
         let Some(mut entry) = self.schedules.entries.get(&schedule.name).cloned() else {
+            if self.schedules.find(&schedule.name).is_some() {
+                return Outcome::Refused(Refusal::PremiseChanged);
+            }
             if self.schedules.entries.len() >= SCHEDULES_MAX {
                 return Outcome::Refused(Refusal::TooManySchedules);
             }
@@ -252,6 +272,7 @@ impl Ledger {
         self.lift_silence_of_deleted(Self::subject_of_definition(&removed.row.schedule));
         self.add_tombstone(TombstoneId::Schedule { number: name.number(), up_to: self.stamp() });
         self.delete_documents_without_owner();
+        self.follow_renames();
         self.events.push(Event::Schedule(name.clone()));
         Outcome::Done
     }
@@ -304,6 +325,8 @@ impl Ledger {
         let Some(mut schedule) = found.filter(|schedule| schedule.definition().has_runs()) else {
             return Outcome::Refused(Refusal::NoSuchSchedule);
         };
+        let by = renames::starter_after_rename(by, name, &schedule.name);
+        let name = &schedule.name.clone();
         let (id, now, time) = (run_id(&schedule, job), self.now(), given.time().copied());
         let body_hash = self.adapt_to_trigger(&mut schedule, given);
         if let Some(known) = self.jobs.read(&self.overlay, id) {
@@ -501,6 +524,7 @@ impl Ledger {
         before.iter().for_each(|job| self.release_files(job));
 
         self.schedules.insert(entry);
+        self.follow_renames();
     }
 
     /// Returns when the last pause of the cluster ended.
@@ -514,7 +538,7 @@ impl Ledger {
         self.schedules.all()
     }
 
-    /// Returns a schedule and its log.
+    /// Returns a schedule and its log, by its current name or a former one.
     #[must_use]
     pub fn schedule(&self, name: &ScheduleName) -> Option<(&ScheduleRow, &FiringLog)> {
         self.schedules.find(name)

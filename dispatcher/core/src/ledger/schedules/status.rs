@@ -14,18 +14,14 @@ pub enum ScheduleStatus {
     Paused,
     /// One of its runs or its scan for files has failed, and was neither mended nor dismissed.
     Failing,
-    /// No run has succeeded in the time that its alert rule allows.
+    /// No run has succeeded in the time that its alert rule, or else the default, allows.
     Late,
-    /// Its last time was skipped, because an earlier run had not ended.
-    Skipping,
     /// Its last time was missed.
     Missed,
-    /// The run before its newest one has not started.
-    Waiting,
-    /// Its last run was cancelled.
-    Cancelled,
     /// It lacks a secret, a connection or a channel. The API finds that out, because the ledger does not read workflows.
     Incomplete,
+    /// Its last run was cancelled.
+    Cancelled,
     /// Its last run has failed, and somebody has dismissed that.
     Dismissed,
     /// Somebody has rejected an approval of its last run.
@@ -38,15 +34,13 @@ pub enum ScheduleStatus {
 
 impl ScheduleStatus {
     /// All values.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 10] = [
         Self::Paused,
         Self::Failing,
         Self::Late,
-        Self::Skipping,
         Self::Missed,
-        Self::Waiting,
-        Self::Cancelled,
         Self::Incomplete,
+        Self::Cancelled,
         Self::Dismissed,
         Self::Rejected,
         Self::Ok,
@@ -60,9 +54,7 @@ impl ScheduleStatus {
             Self::Paused => "paused",
             Self::Failing => "failing",
             Self::Late => "late",
-            Self::Skipping => "skipping",
             Self::Missed => "missed",
-            Self::Waiting => "waiting",
             Self::Cancelled => "cancelled",
             Self::Incomplete => "incomplete",
             Self::Dismissed => "dismissed",
@@ -75,7 +67,7 @@ impl ScheduleStatus {
     /// Returns whether somebody should look at the schedule.
     #[must_use]
     pub fn needs_attention(self) -> bool {
-        !matches!(self, Self::Paused | Self::Dismissed | Self::Rejected | Self::Ok | Self::New)
+        matches!(self, Self::Failing | Self::Late | Self::Missed | Self::Incomplete)
     }
 }
 
@@ -119,10 +111,8 @@ impl Ledger {
             // Version 0.6.0 had no alerts for work without a channel.
             _ if health.failures > 0 || self.failed_scan(&row.schedule).is_some() => ScheduleStatus::Failing,
             _ if health.is_late || has_alert(AlertEvent::Late) => ScheduleStatus::Late,
-            Some(FiringOutcome::Skipped(_)) => ScheduleStatus::Skipping,
             Some(FiringOutcome::Missed(_)) => ScheduleStatus::Missed,
             _ if self.open_alerts_of(&subject).any(is_about_missed) => ScheduleStatus::Missed,
-            _ if matches!(states().nth(1), Some(StateName::Queued | StateName::Blocked)) => ScheduleStatus::Waiting,
             _ => match states().find(|state| state.is_terminal()) {
                 Some(StateName::Succeeded) => ScheduleStatus::Ok,
                 Some(StateName::Cancelled) => ScheduleStatus::Cancelled,

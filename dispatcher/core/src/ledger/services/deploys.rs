@@ -211,7 +211,12 @@ impl Ledger {
         let is_incomplete = is_first && self.services.of(name).any(|open| !open.is_proven);
 
         if is_open && !is_incomplete && self.is_rolled_out(name, wanted) {
+            let is_rollback =
+                row.deploys().last().is_some_and(|newest| matches!(newest.cause, DeployCause::AutomaticRollback(_)));
             self.update_schedule(with_state(row, DeployState::Succeeded));
+            if !is_rollback {
+                self.alert_on_deploy(name);
+            }
         }
     }
 

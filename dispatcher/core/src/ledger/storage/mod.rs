@@ -37,6 +37,7 @@ impl Ledger {
         ledger.schedules = Schedules::load(&*rows)?;
         ledger.groups = Groups::load(&*rows)?;
         ledger.workflows = Workflows::load(&*rows)?;
+        ledger.follow_renames();
 
         ledger.load_queues(&*rows)?;
         let blocked = ledger.load_jobs(&*rows)?;

@@ -22,8 +22,13 @@ impl Fixture {
     /// Commits what the dispatcher's periodic check finds.
     pub(super) fn review(&mut self) {
         let now = UnixMs(self.now);
-        let records =
-            [self.ledger.review_nodes(now), self.ledger.review_channels(now), self.ledger.review_schedules()].concat();
+        let records = [
+            self.ledger.review_nodes(now),
+            self.ledger.review_channels(now),
+            self.ledger.review_schedules(),
+            self.ledger.review_successes(now),
+        ]
+        .concat();
         if !records.is_empty() {
             self.index += 1;
             self.ledger.apply_batch(Index(self.index), self.batch(records));

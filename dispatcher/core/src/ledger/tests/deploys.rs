@@ -36,6 +36,8 @@ pub(crate) fn web(version: u32, count: u32, change: impl FnOnce(&mut JobOptions)
     Record::ScheduleSet(Box::new(ScheduleSet { schedule, paused: None }))
 }
 
+const ROLLED_BACK: &str = "the deploy of service web failed and was rolled back";
+
 impl Fixture {
     fn with_web(count: u32) -> Self {
         let mut fixture = Self::new(1);
@@ -136,10 +138,13 @@ fn a_failure_rolls_back_without_touching_the_old_instances() {
         assert_eq!(fixture.versions(), vec![1; count as usize]);
         assert_eq!(fixture.web_jobs().iter().filter(|job| !before.contains(job)).count(), 1);
         assert_eq!(fixture.web_row().deploys()[2].cause, DeployCause::AutomaticRollback(1));
-        assert_eq!(fixture.told(), ["service web failed"]);
+        assert_eq!(fixture.told(), [ROLLED_BACK]);
 
         fixture.prove_all();
-        assert_eq!(fixture.after(1_000), ["service web recovered"]);
+        assert_eq!(fixture.after(600_000), [""; 0], "the old version is no recovery");
+        fixture.deploy(3, count);
+        fixture.prove_all();
+        assert_eq!(fixture.after(1_000), ["service web is running what was last deployed"]);
     }
 }
 
@@ -150,7 +155,7 @@ fn broken_deploys_in_a_row_cost_one_instance_and_never_the_last_good_definition(
         fixture.now += 40_000;
         fixture.deploy(version, 3);
         fixture.crash_unproven();
-        assert_eq!(fixture.told(), ["service web failed"]);
+        assert_eq!(fixture.told(), [ROLLED_BACK]);
         assert_eq!(fixture.web_jobs().iter().filter(|job| job.is_proven()).count(), 2);
     }
     assert_eq!(fixture.versions(), [1, 1, 1]);

@@ -20,7 +20,7 @@ fn late_after(ms: u64) -> impl FnOnce(&mut Schedule) {
 }
 
 impl Fixture {
-    fn miss(&mut self, count: u64) -> u64 {
+    fn record_missed(&mut self, count: u64) -> u64 {
         let mut missed = fire(&self.ledger, "s", self.now + count * 1_000);
         missed.fields.set(field::Time(UnixMs(self.now + 1_000)));
         let times = (1..=count).map(|nth| UnixMs(self.now + nth * 1_000)).collect();
@@ -28,6 +28,14 @@ impl Fixture {
         let last = missed.scheduled_at.0;
         self.now = last + 2 * MINUTE_MS;
         self.apply(Record::ScheduleMissed(Box::new(missed), count));
+        last
+    }
+
+    /// Also waits for as long as a report of the outage could come.
+    fn miss(&mut self, count: u64) -> u64 {
+        let last = self.record_missed(count);
+        self.now += 5_000;
+        self.apply(Record::Tick);
         last
     }
 
@@ -95,6 +103,21 @@ fn a_missed_run_is_reported_and_only_its_own_success_is_a_recovery() {
 }
 
 #[test]
+fn the_message_about_an_outage_includes_its_missed_runs() {
+    let mut fixture = Fixture::with_channel();
+    let time = fixture.record_missed(1);
+    fixture.now += 1_000;
+    fixture.apply(Record::MajorityWasLost(2 * MINUTE_MS));
+
+    let named = fixture.messages().remove(0).contents.named;
+    let summaries = Vec::from_iter(named.iter().map(|state| state.summary()));
+    assert_eq!(summaries, ["the cluster recovered after losing its majority", "schedule s missed a run"]);
+    assert_eq!(fixture.after(MINUTE_MS), NOTHING);
+    fixture.run_for_time(time, Succeeded);
+    assert_eq!(fixture.after(MINUTE_MS), ["the missed runs of schedule s succeeded"]);
+}
+
+#[test]
 fn times_that_overlap_drops_after_a_short_outage_are_quiet() {
     for (outage_s, reported) in [(30, None), (100, Some(40))] {
         let mut fixture = Fixture::with_channel();
@@ -106,6 +129,8 @@ fn times_that_overlap_drops_after_a_short_outage_are_quiet() {
         for record in timer.due(&fixture.ledger, UnixMs(fixture.now)).concat() {
             fixture.apply(record);
         }
+        fixture.now += 5_000;
+        fixture.apply(Record::Tick);
         assert_eq!(fixture.messages().first().map(|message| message.contents.new_failures), reported);
     }
 }

@@ -55,7 +55,7 @@ fn queued_runs_start_one_after_the_other_whatever_becomes_of_them() {
     let states = |fixture: &Fixture| runs.map(|run| fixture.state(run).as_str());
     assert_eq!(
         (states(&fixture), fixture.status()),
-        (["running", "blocked", "blocked", "blocked"], ScheduleStatus::Waiting)
+        (["running", "blocked", "blocked", "blocked"], ScheduleStatus::New)
     );
     fixture.apply(Record::Cancel { job: JobId(runs[1]), reason: "".into() });
     assert_eq!(states(&fixture), ["running", "cancelled", "blocked", "blocked"]);
@@ -72,7 +72,7 @@ fn a_run_lasts_until_its_follow_up_has_ended_and_fails_with_it() {
     let first = fixture.fire();
     fixture.end(first, AttemptOutcome::Succeeded);
     assert_eq!(fixture.status(), ScheduleStatus::New);
-    assert_eq!((fixture.fire(), fixture.status()), (first, ScheduleStatus::Skipping));
+    assert_eq!((fixture.fire(), fixture.status()), (first, ScheduleStatus::New));
     fixture.end(completion_of(JobId(first)).0, AttemptOutcome::Failed);
     assert_eq!(fixture.status(), ScheduleStatus::Failing);
 

@@ -228,8 +228,9 @@ fn in_a_bad_week_every_run_without_a_success_is_named_or_counted() {
         assert!(week.counts(&PLANS[0]).missed > 0 && !week.hung.is_empty(), "seed {seed} has too few faults");
 
         for plan in &PLANS {
-            let about_it = week.messages.iter().filter(|message| message.alert.subject.name() == Some(plan.name));
-            let counted: u64 = about_it.map(|message| message.contents.new_failures).sum();
+            let alerts = week.messages.iter().flat_map(|message| &message.contents.named);
+            let about_it = alerts.filter(|state| state.alert.subject.name() == Some(plan.name));
+            let counted: u64 = about_it.map(|state| state.told.untold).sum();
             let without_success = week.counts(plan).missed + week.failed.get(plan.name).copied().unwrap_or(0);
             assert!(counted >= without_success, "seed {seed}: {counted} of {without_success} runs of {}", plan.name);
         }

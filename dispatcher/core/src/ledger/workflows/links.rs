@@ -29,7 +29,11 @@ impl Ledger {
     /// Returns the workflows that name this one in `on.after`.
     pub fn followers_of<'a>(&'a self, workflow: &'a str) -> impl Iterator<Item = &'a ScheduleRow> {
         self.schedules().map(|(row, _)| row).filter(move |row| {
-            row.schedule.job.fields.links().is_some_and(|links| links.follows.iter().any(|name| name == workflow))
+            row.schedule
+                .job
+                .fields
+                .links()
+                .is_some_and(|links| links.follows.iter().any(|name| self.is_same_name(name, workflow)))
         })
     }
 
@@ -60,7 +64,8 @@ impl Ledger {
     #[must_use]
     pub fn may_link(&self, own: &JobSpec, other: &JobSpec) -> bool {
         let granted = own.fields.granted_links().map_or(&[][..], Vec::as_slice);
-        if other.role().workflow_run().is_some_and(|other| granted.contains(&other.version.workflow)) {
+        let is_granted = |name: &str| granted.iter().any(|granted| self.is_same_name(granted, name));
+        if other.role().workflow_run().is_some_and(|other| is_granted(&other.version.workflow)) {
             return true;
         }
 

@@ -32,6 +32,7 @@ use relais_protocol::jobs::state::{JobState, StateName};
 use relais_protocol::queues::queue::QueuePattern;
 use relais_protocol::reason::why;
 use relais_protocol::record::{Outcome, Refusal, Submit};
+use relais_protocol::schedules::schedule::ScheduleName;
 use relais_protocol::time::UnixMs;
 use relais_protocol::workflows::link::Parent;
 use relais_protocol::workflows::workflow::{Answer, CONTESTED, RunChange, RunRecord, Verdict};
@@ -44,8 +45,10 @@ use trials::ReusedRuns;
 /// What memory holds of each run that is stored or has a summary.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RunEntry {
-    /// The name of its workflow.
+    /// The name of its workflow. In the index, this is the current one.
     pub workflow: String,
+    /// The name that the run has stored, if its workflow was renamed since.
+    stored_name: Option<String>,
     /// Whether its workflow was stored, and not only tried.
     pub is_stored: bool,
     /// Its own queue.
@@ -69,6 +72,7 @@ impl RunEntry {
         let run = job.role().workflow_run()?;
         Some(Self {
             workflow: run.version.workflow.clone(),
+            stored_name: None,
             is_stored: run.scheduled().is_some(),
             queue: job.spec.queue.to_string(),
             created_at: job.created_at,
@@ -82,6 +86,7 @@ impl RunEntry {
     fn of_summary(mut summary: RunSummary) -> Self {
         Self {
             workflow: summary.workflow,
+            stored_name: None,
             is_stored: !summary.is_tried,
             // The queues of the steps come first.
             queue: summary.queues.pop().unwrap_or_default(),
@@ -109,6 +114,8 @@ pub(in crate::ledger) struct Workflows {
     open_waits: BTreeSet<(JobId, JobId)>,
     /// The runs whose followers are still to be started, each with the round in which it has ended.
     unfollowed: BTreeMap<JobId, u16>,
+    /// The current name for each former name of a workflow.
+    renames: BTreeMap<String, ScheduleName>,
 }
 
 impl Workflows {
@@ -171,6 +178,7 @@ impl Workflows {
     pub(in crate::ledger) fn check(&self, jobs: &[Job]) -> Option<String> {
         let mut expected =
             Self { unfollowed: self.unfollowed.clone(), deleted_runs: self.deleted_runs.clone(), ..Self::default() };
+        expected.set_renames(&self.renames);
         self.summaries.iter().for_each(|(id, entry)| expected.add_summary(*id, entry.clone()));
         jobs.iter().for_each(|job| expected.add_job(job));
         (expected != *self).then(|| format!("the runs and scans are {expected:?}, but the index has {self:?}"))

@@ -7,7 +7,7 @@ use relais_protocol::alerts::alert_state::AlertState;
 use relais_protocol::ids::JobId;
 use relais_protocol::schedules::schedule::ScheduleName;
 use relais_protocol::time::UnixMs;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -30,8 +30,36 @@ impl Workflows {
             self.times.0.remove(&old);
         }
         let changed = change(self);
+        for run in [self.runs.get_mut(&id), self.summaries.get_mut(&id)].into_iter().flatten() {
+            run.use_current_name(&self.renames);
+        }
         self.times.0.extend(self.entry(id).map(|run| key(id, run)));
         changed
+    }
+
+    /// Lists all runs under the current names of their workflows.
+    pub(in crate::ledger) fn set_renames(&mut self, renames: &BTreeMap<String, ScheduleName>) {
+        if self.renames == *renames {
+            return;
+        }
+        self.renames.clone_from(renames);
+
+        let all = self.runs.iter().chain(&self.summaries);
+        let affected = all.filter(|(_, run)| run.stored_name.is_some() || renames.contains_key(&run.workflow));
+        for id in affected.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.change_entry(id, |_| ());
+        }
+    }
+}
+
+impl RunEntry {
+    fn use_current_name(&mut self, renames: &BTreeMap<String, ScheduleName>) {
+        if let Some(stored) = self.stored_name.take() {
+            self.workflow = stored;
+        }
+        if let Some(current) = renames.get(&self.workflow) {
+            self.stored_name = Some(std::mem::replace(&mut self.workflow, current.to_string()));
+        }
     }
 }
 
@@ -80,6 +108,7 @@ impl Ledger {
         workflow: &'a str,
         times: RangeInclusive<UnixMs>,
     ) -> impl DoubleEndedIterator<Item = (JobId, &'a RunEntry)> {
+        let workflow = self.current_name(workflow);
         let hash = xxh3_64(workflow.as_bytes());
         let owner = self.owner_of_name(workflow);
         let keys =

@@ -77,17 +77,3 @@ export function levelOf(text: string): Level | null {
   const first = matches.toSorted((a, b) => a.index - b.index)[0];
   return LEVELS[first?.[1]?.toLowerCase() ?? ""] ?? null;
 }
-
-/**
- * Picks the line that best explains a failure. The very last line often doesn't, because programs buffer stdout and write it
- * after their error message.
- */
-export function errorLine(output: string, stderr: string): string {
-  const linesOf = (text: string) => text.split("\n").filter((line) => shown(line).trim() !== "");
-  const [all, ofStderr] = [linesOf(output), linesOf(stderr)];
-  const line =
-    all.findLast((one) => levelOf(one) === "error") ??
-    ofStderr.findLast((one) => (levelOf(one) ?? "error") === "error") ??
-    all.at(-1);
-  return shown(line ?? "");
-}

@@ -6,6 +6,7 @@ import type { Instance, JobPage, Service } from "../api/types";
 import { quoted } from "../commands";
 import { useResource } from "../live/resource";
 import { JobOutput } from "../parts/job_output";
+import { ProjectLine } from "../parts/project";
 import { Ago, Badge, DataTable, Empty, ErrorMessage, Loading, Panel, Prose } from "../parts/widgets";
 import { hrefOfJob, hrefOfNode } from "../router";
 import { Deploys } from "./services/deploys";
@@ -28,6 +29,7 @@ export function ServiceView({ name }: { name: string }) {
         <div>
           <p class="job-title">{name}</p>
           <p class="mono muted call">{service.command.map(quoted).join(" ")}</p>
+          <ProjectLine of={service} />
         </div>
         <p class="job-state" id="service-state" data-state={service.status}>
           <Status of={service} />

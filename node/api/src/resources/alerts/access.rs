@@ -22,7 +22,12 @@ pub(super) fn owns(ledger: &Ledger, caller: &Caller, subject: &Subject) -> bool 
             let stored = ScheduleName::parse(name).ok().and_then(|name| ledger.schedule(&name));
             stored.is_some_and(|(row, _)| caller.may_use_job(&row.schedule.job))
         }
-        Subject::Node(_) | Subject::Majority | Subject::Backup | Subject::Channel(_) => false,
+        Subject::Node(_)
+        | Subject::Majority
+        | Subject::Backup
+        | Subject::Channel(_)
+        | Subject::Certificate(_)
+        | Subject::Token(_) => false,
     }
 }
 
@@ -39,8 +44,7 @@ pub(super) fn may_see(ledger: &Ledger, caller: &Caller, state: &AlertState) -> b
 
 /// Only the cluster's admin may hide the trouble of the cluster itself.
 pub(super) fn check_role(caller: &Caller, subject: &Subject) -> Result<(), Problem> {
-    let is_of_cluster = matches!(subject, Subject::Node(_) | Subject::Majority | Subject::Backup | Subject::Channel(_));
-    if is_of_cluster {
+    if subject.is_of_cluster() {
         queue_access::check_cluster_admin(caller)
     } else {
         check_permission(caller, Permission::Operate)

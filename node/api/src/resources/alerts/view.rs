@@ -24,7 +24,7 @@ pub(crate) struct AlertPage {
 pub(crate) struct AlertView {
     /// The alert's id. Repeated failures of the same work share an id.
     id: String,
-    /// `schedule`, `workflow`, `service`, `job`, `queue`, `node`, `majority`, `backup` or `channel`.
+    /// `schedule`, `workflow`, `service`, `job`, `queue`, `node`, `majority`, `backup`, `channel`, `certificate` or `token`.
     subject: &'static str,
     name: Option<String>,
     #[schema(value_type = schema::AlertEvent)]
@@ -37,6 +37,8 @@ pub(crate) struct AlertView {
     count: u64,
     /// The most recent error.
     error: String,
+    /// The line of the job's output that best explains the failure.
+    error_line: Option<String>,
     /// Identifies the error regardless of its wording. `null` if it is free text.
     code: Option<&'static str>,
     /// The values that the error mentions, by name.
@@ -46,7 +48,7 @@ pub(crate) struct AlertView {
     channels: Vec<String>,
     #[schema(value_type = schema::AlertWork)]
     work: &'static str,
-    /// The alert's group, such as `queue/etl`. Alerts in the same group are combined into one message.
+    /// The alert's group, such as `queue/etl` or `workflow/orders`.
     group: String,
     /// The number of alerts in the group.
     group_total: usize,
@@ -97,6 +99,7 @@ impl AlertView {
             since: Time(alert.since),
             count: alert.count,
             error: alert.cause.text.to_string(),
+            error_line: crate::error_line::of_alert(ledger, state),
             code,
             details,
             job: alert.cause.job.map(Id),

@@ -3,7 +3,9 @@
 use super::kinds::Kind;
 use crate::http::problem::Problem;
 use relais_protocol::json_text::members::{self, Members};
+use relais_protocol::schedules::schedule::ScheduleName;
 use relais_spec::json;
+use relais_spec::project::RENAMED_FROM;
 use serde_json::json;
 use std::collections::BTreeSet;
 
@@ -13,6 +15,7 @@ pub(super) struct Document<'a> {
     /// Its place in the request.
     pub(super) pointer: String,
     pub(super) name: String,
+    pub(super) renamed_from: Option<ScheduleName>,
     pub(super) fields: Members<'a>,
 }
 
@@ -27,12 +30,32 @@ pub(super) fn read_all<'a>(texts: impl Iterator<Item = &'a str>, problems: &mut 
                 let detail = format!("another document is already named `{name}`");
                 problems.push(Problem::invalid_field(format!("{pointer}/{}", kind.as_str()), detail));
             }
-            Ok((kind, name, fields)) => documents.push(Document { kind, pointer, name, fields }),
+            Ok((kind, name, mut fields)) => match take_former_name(kind, &name, &mut fields) {
+                Ok(renamed_from) => documents.push(Document { kind, pointer, name, renamed_from, fields }),
+                Err(why) => problems.push(Problem::invalid_field(format!("{pointer}/{RENAMED_FROM}"), why)),
+            },
             Err(problem) => problems.push(problem.at(&pointer)),
+        }
+    }
+    for Document { pointer, renamed_from, .. } in &documents {
+        if let Some(name) = renamed_from.as_ref().filter(|name| !named.insert((Kind::Schedule, name.to_string()))) {
+            let detail = format!("another document also uses the name `{name}`; a former name can't be reused");
+            problems.push(Problem::invalid_field(format!("{pointer}/{RENAMED_FROM}"), detail));
         }
     }
     documents.sort_by_key(|document| document.kind);
     documents
+}
+
+fn take_former_name(kind: Kind, name: &str, fields: &mut Members<'_>) -> Result<Option<ScheduleName>, String> {
+    let Some(json) = fields.remove(RENAMED_FROM) else { return Ok(None) };
+    if !matches!(kind, Kind::Workflow | Kind::Schedule) {
+        return Err(format!("only workflows and schedules can be renamed; create a new {} instead", kind.as_str()));
+    }
+    match serde_json::from_str::<String>(json) {
+        Ok(former) if former != name => ScheduleName::parse(&former).map(Some),
+        _ => Err(format!("must be the name that the {} had before", kind.as_str())),
+    }
 }
 
 /// Returns the kind and the name of a document, and its other fields.

@@ -1,6 +1,6 @@
 //! Compares the document of one object with what is stored, and makes the record that changes it.
 
-use super::documents::body_of;
+use super::documents::{Document, body_of};
 use super::kinds::{DOCUMENTS, Kind};
 use super::owners::Owner;
 use super::{ceilings, file_lists, scopes};
@@ -11,15 +11,16 @@ use crate::resources::definitions::rights::Rights;
 use crate::resources::jobs::files::keep_list_if_same;
 use crate::resources::jobs::hidden::{self, NotRestored};
 use crate::resources::queues::change::Author;
+use crate::resources::renames;
 use crate::resources::schedules::edit;
 use crate::resources::schedules::view::{SettingsView, warnings_of};
+use crate::resources::workflows::Deploy;
 use crate::{Api, queue_access, resources::isolation, resources::queues, resources::services, resources::workflows};
 use relais_core::ledger::Ledger;
 use relais_protocol::access::document::{DOCUMENTS_MAX, DocumentChange, DocumentKind};
 use relais_protocol::access::guard::Premise;
 use relais_protocol::fields::{FieldOf, Fields, Holder, field, of};
-use relais_protocol::jobs::spec::{JobSpec, QueueName};
-use relais_protocol::json_text::members::Members;
+use relais_protocol::jobs::spec::QueueName;
 use relais_protocol::queues::queue::{QueueChange, QueueCommand, QueueConfig, QueueRow};
 use relais_protocol::record::{Record, Refusal};
 use relais_protocol::schedules::definition::Definition;
@@ -37,6 +38,8 @@ use std::net::Ipv4Addr;
 pub(super) struct Object {
     pub(super) kind: Kind,
     pub(super) name: String,
+    /// The name under which it is stored, if the request renames it.
+    pub(super) renamed_from: Option<ScheduleName>,
     pub(super) before: Option<Json>,
     pub(super) after: Option<Json>,
     /// `None` if nothing changes.
@@ -57,13 +60,12 @@ impl Object {
         self.files.iter().any(|new| new.content.is_none() && !ledger.has_file(new.file.sha256, new.file.size))
     }
 
-    /// Returns the queues of a schedule, a workflow or a service that is set.
-    pub(super) fn queues(&self) -> impl Iterator<Item = &str> {
-        let job = match &self.record {
-            Some(Record::ScheduleSet(set)) => Some(&set.schedule.job),
-            _ => None,
-        };
-        job.into_iter().flat_map(JobSpec::queues)
+    pub(super) fn stored_name(&self) -> &str {
+        self.renamed_from.as_ref().map_or(&self.name, ScheduleName::as_str)
+    }
+
+    pub(super) fn stored_project(&self) -> Option<String> {
+        Some(self.before.as_ref()?.get("project").as_str()?.into_owned())
     }
 
     /// Says which change needs the right that the caller lacks. Objects that stay as they are need none.
@@ -80,6 +82,7 @@ impl Object {
         Self {
             kind,
             name: name.to_owned(),
+            renamed_from: None,
             before,
             after,
             record,
@@ -100,6 +103,7 @@ pub(super) struct Planner<'a> {
     project: Option<String>,
     owner: Owner,
     planned: Planned,
+    pruned_workflows: Vec<String>,
 }
 
 /// Returns what a response shows of an object, with its project.
@@ -130,48 +134,48 @@ impl<'a> Planner<'a> {
         owner: Owner,
     ) -> Result<Self, Problem> {
         let rights = definitions::rights(api, &request.caller).await?;
-        Ok(Self { api, request, rights, project, owner, planned: Planned::new() })
+        Ok(Self { api, request, rights, project, owner, planned: Planned::new(), pruned_workflows: Vec::new() })
     }
 
     /// Returns the field with the project that an object gets. Without a project, it keeps the one that it has.
-    fn project_for<H: Holder>(&self, kind: Kind, before: Option<&Fields<H>>) -> Result<Option<field::Project>, Problem>
+    fn project_for<H: Holder>(&self, before: Option<&Fields<H>>) -> Option<field::Project>
     where
         field::Project: FieldOf<H>,
     {
-        match (before.and_then(Fields::project), &self.project) {
-            (Some(owner), Some(own)) if owner != own => {
-                let detail = format!(
-                    "belongs to the project `{owner}`; remove it from that project first, or choose another name"
-                );
-                Err(Problem::of_field(ProblemKind::Conflict, format!("/{}", kind.as_str()), detail))
-            }
-            (owner, own) => Ok(own.as_ref().or(owner).cloned().map(field::Project)),
-        }
+        self.project.as_ref().or(before.and_then(Fields::project)).cloned().map(field::Project)
     }
 
     /// Only a change needs rights. So a project can keep what an admin has applied once.
-    pub(super) async fn plan(&mut self, kind: Kind, name: String, fields: Members<'_>) -> Result<Object, NotRestored> {
+    pub(super) async fn plan(&mut self, document: Document<'_>) -> Result<Object, NotRestored> {
+        let Document { kind, name, renamed_from, fields, .. } = document;
         let body = body_of(kind, &name, fields)?;
         match kind {
             Kind::Channel => Ok(self.document(kind, DocumentKind::Channel, &name, &body)?),
             Kind::Connection => Ok(self.document(kind, DocumentKind::Connection, &name, &body)?),
             Kind::Queue => Ok(self.queue(&name, &body)?),
             Kind::Schedule | Kind::Workflow | Kind::Service => {
-                match self.work(&self.request.caller, kind, &name, &body).await {
-                    Err(NotRestored::Refused(problem)) if problem.status() == 403 => {
+                match self.work(&self.request.caller, kind, (&name, &body), renamed_from.as_ref()).await {
+                    Ok(object) => Ok(Object { renamed_from, ..object }),
+                    Err(NotRestored::Refused(problem)) if problem.status() == 403 && renamed_from.is_none() => {
                         self.unchanged_work(kind, &name, &body).await?.ok_or(NotRestored::Refused(problem))
                     }
-                    planned => planned,
+                    refused => refused,
                 }
             }
         }
     }
 
-    async fn work(&self, caller: &Caller, kind: Kind, name: &str, body: &str) -> Result<Object, NotRestored> {
+    async fn work(
+        &self,
+        caller: &Caller,
+        kind: Kind,
+        (name, body): (&str, &str),
+        renamed_from: Option<&ScheduleName>,
+    ) -> Result<Object, NotRestored> {
         match kind {
-            Kind::Workflow => Ok(self.workflow(caller, body)?),
+            Kind::Workflow => Ok(self.workflow(caller, body, renamed_from)?),
             Kind::Service => self.service(caller, name, body).await,
-            _ => self.schedule(caller, name, body).await,
+            _ => self.schedule(caller, name, body, renamed_from).await,
         }
     }
 
@@ -186,7 +190,7 @@ impl<'a> Planner<'a> {
         }
 
         let admin = Caller::unnamed(Ipv4Addr::LOCALHOST.into());
-        match self.work(&admin, kind, name, body).await {
+        match self.work(&admin, kind, (name, body), None).await {
             // The warnings for an admin could name what the caller may not see.
             Ok(Object { record: None, before, after, .. }) => Ok(Some(Object::new(kind, name, before, after, None))),
             Ok(_) | Err(NotRestored::Refused(_)) => Ok(None),
@@ -205,7 +209,7 @@ impl<'a> Planner<'a> {
         let ledger = self.api.backend.ledger();
         let stored = ledger.document(&id);
         let fields: Fields<of::DocumentChange> =
-            self.project_for(kind, stored.map(|(row, _)| &row.fields))?.into_iter().collect();
+            self.project_for(stored.map(|(row, _)| &row.fields)).into_iter().collect();
         let before = stored.map(|(row, before)| shown(&Json::of(&definitions::shown(before)), &row.fields));
         let now = shown(&Json::of(&definitions::shown(&after)), &fields);
         let change =
@@ -231,7 +235,7 @@ impl<'a> Planner<'a> {
         let ledger = self.api.backend.ledger();
         let before = ledger.queue_row(&queue).map(|row| &row.config).filter(|config| !config.is_deleted());
         let (mut config, notes) = ceilings::plan(&ledger, caller, &self.owner, &queue, body.as_bytes())?;
-        config.fields.extend(self.project_for(Kind::Queue, before.map(|before| &before.fields))?);
+        config.fields.extend(self.project_for(before.map(|before| &before.fields)));
         config.fields.alert().map_or(Ok(()), |rule| self.access(&ledger).check_alert(rule, &queue))?;
 
         let view = |config: &QueueConfig| shown(&Json::of(&queues::settings::shown(config)), &config.fields);
@@ -263,13 +267,21 @@ impl<'a> Planner<'a> {
         Access { ledger, hints: self.request.caller.hints(), planned: &self.planned }
     }
 
-    async fn schedule(&self, caller: &Caller, name: &str, body: &str) -> Result<Object, NotRestored> {
+    async fn schedule(
+        &self,
+        caller: &Caller,
+        name: &str,
+        body: &str,
+        renamed_from: Option<&ScheduleName>,
+    ) -> Result<Object, NotRestored> {
         let (api, of_job) = (self.api, |problem: Problem| problem.with_pointer_prefix("/job"));
         let parsed = ScheduleName::parse(name).map_err(|why| Problem::invalid_field("/schedule", why))?;
-        let before = api.backend.ledger().schedule(&parsed).map(|(row, _)| row.schedule.clone());
+        let stored_name = renamed_from.unwrap_or(&parsed);
+        let before = api.backend.ledger().schedule(stored_name).map(|(row, _)| row.schedule.clone());
         if before.as_ref().is_some_and(|before| !caller.may_use_job(&before.job)) {
             return Err(queue_access::name_is_taken(name).into());
         }
+        before.iter().try_for_each(|before| renames::check_is_current(stored_name.as_str(), before))?;
         crate::resources::schedules::parse_name(api, name)?;
         let whole = edit::with_hidden_values(api, caller, body, before.as_ref()).await?;
         let checked = relais_spec::schedule::check(whole.as_bytes(), name, api.backend.now()).map_err(Problem::from)?;
@@ -285,7 +297,7 @@ impl<'a> Planner<'a> {
             }
         }
         queue_access::check_sql(api, caller, &schedule.job, &self.planned).map_err(of_job)?;
-        schedule.fields.extend(self.project_for(Kind::Schedule, before.as_ref().map(|before| &before.fields))?);
+        schedule.fields.extend(self.project_for(before.as_ref().map(|before| &before.fields)));
         let mut warnings = edit::review(api, self.request, &schedule, warnings);
         warnings.extend(warnings_of(&schedule, api.backend.now()));
         let mut is_same = false;
@@ -298,11 +310,12 @@ impl<'a> Planner<'a> {
         Ok(Object { files, warnings, ..self.of_schedule(before, schedule, None, is_same) })
     }
 
-    fn workflow(&self, caller: &Caller, body: &str) -> Result<Object, Problem> {
-        let checked = workflows::check(self.api, caller, body.as_bytes(), None, &self.planned)?;
+    fn workflow(&self, caller: &Caller, body: &str, renamed_from: Option<&ScheduleName>) -> Result<Object, Problem> {
+        let deploy = Deploy { renamed_from: renamed_from.map(ScheduleName::as_str), pruned: &self.pruned_workflows };
+        let checked = workflows::check(self.api, caller, body.as_bytes(), None, &self.planned, deploy)?;
         let ValidWorkflow { definition, mut schedule, text, files, warnings, .. } = checked;
-        let before = workflows::replaced(self.api, caller, &schedule.name)?;
-        schedule.fields.extend(self.project_for(Kind::Workflow, before.as_ref().map(|before| &before.fields))?);
+        let before = workflows::replaced(self.api, caller, renamed_from.unwrap_or(&schedule.name))?;
+        schedule.fields.extend(self.project_for(before.as_ref().map(|before| &before.fields)));
         let is_same = before.as_ref().is_some_and(|before| {
             let in_stored_form = self.in_stored_form(caller, before, &schedule, &text);
             workflows::links::is_unchanged(
@@ -326,7 +339,7 @@ impl<'a> Planner<'a> {
         if !file_lists::differ_only_in_form(str::from_utf8(&stored).ok()?, text) {
             return None;
         }
-        let checked = workflows::check(self.api, caller, &stored, None, &self.planned).ok()?;
+        let checked = workflows::check(self.api, caller, &stored, None, &self.planned, Deploy::default()).ok()?;
         Some(Schedule { job: checked.schedule.job, ..new.clone() })
     }
 
@@ -334,7 +347,7 @@ impl<'a> Planner<'a> {
         ScheduleName::parse_as(DefinitionKind::Service, name).map_err(|why| Problem::invalid_field("/service", why))?;
         let (checked, before) = services::edit::check(self.api, caller, (name, body), &self.planned).await?;
         let ValidSchedule { set: ScheduleSet { mut schedule, .. }, files, warnings } = checked;
-        schedule.fields.extend(self.project_for(Kind::Service, before.as_ref().map(|before| &before.fields))?);
+        schedule.fields.extend(self.project_for(before.as_ref().map(|before| &before.fields)));
         let is_same = before.as_ref() == Some(&schedule);
         Ok(Object { files, warnings, ..self.of_schedule(before, schedule, None, is_same) })
     }
@@ -396,6 +409,8 @@ impl<'a> Planner<'a> {
             }
         }
         self.planned.extend(deleted);
+        let workflows = objects.iter().filter(|object| object.kind == Kind::Workflow);
+        self.pruned_workflows = workflows.map(|object| object.name.clone()).collect();
         Ok((objects, has_hidden))
     }
 

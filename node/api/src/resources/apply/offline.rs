@@ -23,7 +23,7 @@ use relais_spec::spelling::nearest;
 use relais_spec::{Cause, SpecError, Warning, json};
 use relais_workflow::files::store;
 use relais_workflow::{ValidWorkflow, Workflow, check_scan, links, possible_jobs};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// Checks the JSON texts of documents.
@@ -40,7 +40,9 @@ pub fn check_documents(texts: &[&str], now: UnixMs) -> Findings {
         warnings: Vec::new(),
     };
 
+    let mut renames = BTreeMap::new();
     for document in documents::read_all(texts.iter().copied(), &mut problems) {
+        renames.extend(document.renamed_from.as_ref().map(|former| (former.to_string(), document.name.clone())));
         let pointer = document.pointer.clone();
         problems.extend(checker.check(document).err().map(|problem| problem.at(&pointer)));
         warnings.extend(checker.warnings.drain(..).map(|warning| warning.under(&pointer)));
@@ -48,7 +50,7 @@ pub fn check_documents(texts: &[&str], now: UnixMs) -> Findings {
 
     // A workflow with a mistake would count as missing.
     let is_complete = problems.is_empty();
-    for found in links::check(&checker.workflows.iter().map(|(_, workflow)| workflow).collect::<Vec<_>>()) {
+    for found in links::check(&checker.workflows.iter().map(|(_, workflow)| workflow).collect::<Vec<_>>(), &renames) {
         let own = checker.workflows.iter().find(|(_, workflow)| workflow.name == found.workflow);
         let pointer = format!("{}{}", own.map_or("", |(pointer, _)| pointer.as_str()), found.pointer);
         if found.is_error {
@@ -91,7 +93,7 @@ impl Checker {
     }
 
     fn check(&mut self, document: Document<'_>) -> Result<(), Problem> {
-        let Document { kind, pointer, name, fields } = document;
+        let Document { kind, pointer, name, fields, .. } = document;
         let body = body_of(kind, &name, fields)?;
         match kind {
             Kind::Channel => self.settings(DocumentKind::Channel.named(&name), &body),

@@ -17,6 +17,7 @@ use relais_protocol::jobs::spec::QueueName;
 use relais_protocol::json_text::members::find;
 use relais_protocol::queues::queue::{QueuePattern, covers, selects};
 use relais_protocol::record::Record;
+use relais_protocol::schedules::schedule::ScheduleName;
 use relais_spec::default_queue;
 use relais_spec::project::only_queue;
 use serde_json::value::RawValue;
@@ -103,8 +104,12 @@ impl Ownership<'_> {
         let ledger = api.backend.ledger();
         // A single file of a project must find the same owner as the whole directory.
         if let Some(project) = self.project.filter(|_| !prunes) {
-            let is_replaced =
-                |name: &str| documents.iter().any(|document| document.kind >= Kind::Schedule && document.name == name);
+            let is_replaced = |name: &str| {
+                documents.iter().any(|document| {
+                    document.kind >= Kind::Schedule
+                        && document.renamed_from.as_ref().map_or(&*document.name, ScheduleName::as_str) == name
+                })
+            };
             for schedule in ledger.schedules().map(|(row, _)| &row.schedule) {
                 if schedule.fields.project().is_some_and(|own| own == project) && !is_replaced(schedule.name.as_str()) {
                     used.extend(schedule.job.queues().map(str::to_owned));

@@ -1,13 +1,11 @@
 //! Keeps two teams from using the same name for their projects. They would share its environment, and prune each other's objects.
 
-use super::kinds::{DOCUMENTS, Kind};
-use super::objects::Object;
+use super::kinds::DOCUMENTS;
 use super::owners;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Caller;
 use relais_core::ledger::Ledger;
 use relais_protocol::queues::queue::{covers, overlaps};
-use std::collections::BTreeSet;
 
 /// The stored objects of a project, as a caller finds them.
 pub(super) struct StoredProject<'a> {
@@ -61,29 +59,4 @@ impl<'a> StoredProject<'a> {
         }
         Ok(())
     }
-}
-
-/// Refuses to replace all work of a project by work in other queues. A person in two teams could do that by accident.
-pub(super) fn check_replacement(
-    ledger: &Ledger,
-    caller: &Caller,
-    project: &str,
-    planned: &[Object],
-) -> Result<(), Problem> {
-    let stored = ledger.schedules().map(|(row, _)| &row.schedule);
-    let stored = stored.filter(|schedule| schedule.fields.project().is_some_and(|owner| owner == project));
-    let old_queues: BTreeSet<&str> = stored.flat_map(|schedule| schedule.job.queues()).collect();
-
-    let keeps_an_object = planned.iter().any(|object| object.before.is_some() && object.kind >= Kind::Schedule);
-    let keeps_a_queue = planned.iter().flat_map(Object::queues).any(|queue| old_queues.contains(queue));
-    if !caller.is_limited() || old_queues.is_empty() || keeps_an_object || keeps_a_queue {
-        return Ok(());
-    }
-
-    let detail = format!(
-        "would delete the entire project `{project}`, which currently uses different queues ({}). If that project belongs \
-         to another team, rename yours. Otherwise, apply once without --prune",
-        Vec::from_iter(old_queues).join(", ")
-    );
-    Err(Problem::of_field(ProblemKind::Conflict, "/prune", detail))
 }

@@ -23,7 +23,7 @@ pub(super) async fn check_users(api: &Api, caller: &Caller, objects: &[Object]) 
 
     let users = definitions::users(api).await?;
     // The objects of this request were checked with their documents, or are deleted, too.
-    let planned: BTreeSet<_> = objects.iter().map(|object| (object.kind.as_str(), object.name.as_str())).collect();
+    let planned: BTreeSet<_> = objects.iter().map(|object| (object.kind.as_str(), object.stored_name())).collect();
 
     let mut warnings = Vec::new();
     for id in pruned {

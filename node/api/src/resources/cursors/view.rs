@@ -57,15 +57,15 @@ impl CursorView {
     /// A position that can't be read becomes the problem of its cursor, so that a list still shows the others.
     pub(super) fn read(ledger: &Ledger, cursor: Cursor) -> Self {
         match Status::of(ledger, &cursor) {
-            Ok(status) => Self::new(cursor, status),
-            Err(why) => Self { problem: Some(why), ..Self::new(cursor, Status::default()) },
+            Ok(status) => Self::new(ledger, cursor, status),
+            Err(why) => Self { problem: Some(why), ..Self::new(ledger, cursor, Status::default()) },
         }
     }
 
-    pub(super) fn new(cursor: Cursor, status: Status) -> Self {
+    pub(super) fn new(ledger: &Ledger, cursor: Cursor, status: Status) -> Self {
         let named = cursor.is_named();
-        let (workflow, schedule) =
-            if cursor.step.is_some() { (cursor.definition, None) } else { (None, cursor.definition) };
+        let definition = cursor.definition.as_deref().map(|name| ledger.current_name(name).to_owned());
+        let (workflow, schedule) = if cursor.step.is_some() { (definition, None) } else { (None, definition) };
         Self {
             name: cursor.name,
             named,

@@ -104,7 +104,7 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
         return Err(Problem::new(ProblemKind::NoDispatcher, detail));
     }
     let names = NodeNames::of(&api.backend.ledger());
-    let mut filter = filter(request, &names)?;
+    let mut filter = filter(request, &api.backend.ledger(), &names)?;
     if filter.states.is_empty() {
         filter.states = if failure.is_some() { failures::STATES.to_vec() } else { states_for(action) };
     }

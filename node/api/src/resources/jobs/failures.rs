@@ -134,7 +134,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let limit = request.query.integer("limit", 1, 500)?.unwrap_or(50) as usize;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let names = NodeNames::of(&api.backend.ledger());
-    let mut filter = filter(request, &names)?;
+    let mut filter = filter(request, &api.backend.ledger(), &names)?;
     if filter.states.is_empty() {
         filter.states = STATES.to_vec();
     }

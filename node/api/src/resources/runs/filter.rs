@@ -67,7 +67,7 @@ impl RunFilter {
         Ok(Self {
             parent: parent.map_err(|_| wrong("`parent` must be a full run id".to_owned()))?,
             parent_step: query.one("parent_step")?.map(str::to_owned),
-            workflow: query.one("workflow")?.map(str::to_owned),
+            workflow: query.one("workflow")?.map(|name| ledger.current_name(name).to_owned()),
             states: query.all("state").flat_map(|states| states.split(',')).map(state).collect::<Result<_, _>>()?,
             since: Bound::of(query, "since", ledger)?,
             until: Bound::of(query, "until", ledger)?,

@@ -94,7 +94,7 @@ impl RunSummary {
         Self {
             local_time: ledger.local_time_of_run(Some(run.id), &run.workflow, run.time),
             id: Id(run.id),
-            workflow: run.workflow,
+            workflow: ledger.current_name(&run.workflow).to_owned(),
             version: run.version,
             state: run.state.as_str(),
             time: Time(run.time),

@@ -189,7 +189,8 @@ impl WorkflowRun {
     pub(super) fn without_steps(backend: &dyn Backend, run: &Job, summary: Option<&RunSummary>) -> Self {
         let whole_ms = run.finished_at.unwrap_or_else(|| backend.now()).since(run.created_at);
         let entry = relais_core::ledger::RunEntry::of(run);
-        let workflow = entry.as_ref().map(|entry| entry.workflow.clone()).unwrap_or_default();
+        let workflow =
+            entry.as_ref().map(|entry| backend.ledger().current_name(&entry.workflow).to_owned()).unwrap_or_default();
         let time = entry.map_or(run.created_at, |entry| entry.time);
         let local_time = backend.ledger().local_time_of_run(Some(run.id), &workflow, time);
 

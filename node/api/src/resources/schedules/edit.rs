@@ -83,6 +83,7 @@ pub(crate) async fn change(api: &Api, request: &Request, name: &str) -> HandlerR
 
 async fn store(api: &Api, request: &Request, name: &str, body: &str, before: Option<Schedule>) -> HandlerResult {
     let of_job = |problem: Problem| problem.with_pointer_prefix("/job");
+    before.iter().try_for_each(|before| crate::resources::renames::check_is_current(name, before))?;
     let mut given = members::of(body).unwrap_or_default();
     let count = given.len();
     given.retain(|field, _| !READ_ONLY.contains(&field.as_str()));

@@ -4,6 +4,7 @@ use super::deploy_view::DeployView;
 use crate::read::Freshness;
 use crate::resources::definitions::uses;
 use crate::resources::jobs::view::JobTemplateView;
+use crate::resources::project_deploys::ProjectDeploy;
 use crate::schema::UNKNOWN;
 use crate::schema::{self, Duration, Id, Time};
 use relais_core::ledger::{InstanceState, Ledger};
@@ -43,6 +44,8 @@ pub(crate) struct ServiceView {
     /// The channels that receive the service's alerts.
     pub(super) channels: Vec<String>,
     pub(super) project: Option<String>,
+    /// That project's last deploy.
+    pub(super) project_deploy: Option<ProjectDeploy>,
     pub(super) warnings: Vec<Warning>,
     #[schema(value_type = Vec<String>)]
     pub(super) command: Value,
@@ -196,6 +199,7 @@ impl ServiceView {
             rolled_back: rolled_back.map(DeployView::of),
             channels: ledger.channels_for(schedule.fields.alert(), &schedule.job),
             project: schedule.fields.project().cloned(),
+            project_deploy: schedule.fields.project().and_then(|project| ProjectDeploy::of(ledger, project)),
             warnings: Vec::new(),
             command: command.unwrap_or_else(|| json!([])),
             count: count?,

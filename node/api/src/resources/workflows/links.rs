@@ -11,7 +11,7 @@ use relais_protocol::workflows::link::Links;
 use relais_spec::Warning;
 use relais_workflow::Workflow;
 use relais_workflow::links::{self, mentions};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// A definition in a request.
@@ -28,7 +28,13 @@ fn set_author(run: &mut JobSpec, author_queues: &[relais_protocol::queues::queue
 }
 
 /// Refuses new links to workflows of other queues, and notes the limits of the caller, because those workflows can change later.
-pub(super) fn authorize(ledger: &Ledger, caller: &Caller, new: &Workflow, run: &mut JobSpec) -> Result<(), Problem> {
+pub(super) fn authorize(
+    ledger: &Ledger,
+    caller: &Caller,
+    new: &Workflow,
+    stored_name: &str,
+    run: &mut JobSpec,
+) -> Result<(), Problem> {
     set_author(run, &caller.details.queues);
 
     let mut granted = BTreeSet::new();
@@ -36,7 +42,7 @@ pub(super) fn authorize(ledger: &Ledger, caller: &Caller, new: &Workflow, run: &
         let Some(other) = ledger.workflow(&mention.other).filter(|other| !ledger.may_link(run, &other.job)) else {
             continue;
         };
-        if !may_keep_link(ledger, caller, &new.name, run, other) {
+        if !may_keep_link(ledger, caller, stored_name, run, other) {
             let detail = format!(
                 "`{}` uses a queue that the token can't access; apply this workflow with a token that can access both workflows' \
                  queues",
@@ -57,7 +63,7 @@ fn may_keep_link(ledger: &Ledger, caller: &Caller, name: &str, new: &JobSpec, ot
     let Some(stored) = ledger.workflow(name).map(|stored| &stored.job) else { return false };
     let Some((old_links, new_links)) = stored.fields.links().zip(new.fields.links()) else { return false };
 
-    let is_in = |names: &[String]| names.iter().any(|name| name == other.name.as_str());
+    let is_in = |names: &[String]| names.iter().any(|name| ledger.is_same_name(name, other.name.as_str()));
     let is_same_use = !is_in(&new_links.calls)
         && (is_in(&old_links.waits_for) || !is_in(&new_links.waits_for))
         && (is_in(&old_links.follows) || !is_in(&new_links.follows));
@@ -65,7 +71,7 @@ fn may_keep_link(ledger: &Ledger, caller: &Caller, name: &str, new: &JobSpec, ot
 }
 
 /// Refuses a new workflow that would take the place of one that another team's workflow names.
-pub(super) fn check_new_name(ledger: &Ledger, caller: &Caller, name: &str) -> Result<(), Problem> {
+pub(crate) fn check_new_name(ledger: &Ledger, caller: &Caller, name: &str) -> Result<(), Problem> {
     if naming(ledger, name).all(|other| caller.may_use_job(&other.job)) {
         return Ok(());
     }
@@ -89,9 +95,11 @@ pub(crate) fn is_unchanged(ledger: &Ledger, before: &Schedule, new: &Schedule) -
 }
 
 /// Returns the stored workflows that call, follow or wait for this one.
-pub(super) fn naming<'a>(ledger: &'a Ledger, name: &'a str) -> impl Iterator<Item = &'a Schedule> {
+pub(crate) fn naming<'a>(ledger: &'a Ledger, name: &'a str) -> impl Iterator<Item = &'a Schedule> {
     let all = ledger.schedules().map(|(row, _)| &row.schedule);
-    all.filter(move |other| other.job.fields.links().is_some_and(|links| links.all().any(|named| named == name)))
+    all.filter(move |other| {
+        other.job.fields.links().is_some_and(|links| links.all().any(|named| ledger.is_same_name(named, name)))
+    })
 }
 
 /// Returns the workflows that a stored one names but can't use.
@@ -116,8 +124,8 @@ fn neighbours(api: &Api, new: &[NewDefinition<'_>], changed: &BTreeSet<&str>) ->
     let mut found = Vec::new();
     while let Some(name) = open.pop() {
         if let Some(other) = ledger.workflow(&name)
-            && !changed.contains(name.as_str())
-            && seen.insert(name)
+            && !changed.contains(other.name.as_str())
+            && seen.insert(other.name.clone())
         {
             open.extend(other.job.fields.links().into_iter().flat_map(|links| links.all()).map(str::to_owned));
             found.push(other.job.clone());
@@ -129,16 +137,25 @@ fn neighbours(api: &Api, new: &[NewDefinition<'_>], changed: &BTreeSet<&str>) ->
 }
 
 /// Checks the workflows as they will be. A stored workflow that the change breaks gives a warning, since it may be changed next.
+/// `renamed` has the stored and the new name of each workflow that the request renames.
 pub(crate) fn check(
     api: &Api,
     caller: &Caller,
     new: &[NewDefinition<'_>],
     pruned: &[&str],
+    renamed: &[(String, String)],
 ) -> Result<Vec<Warning>, Problem> {
-    let changed = new.iter().map(|new| new.definition.name.as_str()).chain(pruned.iter().copied()).collect();
+    let new_name = |name: &str| renamed.iter().find(|(from, _)| from == name).map_or(name, |(_, to)| to).to_owned();
+    let mut renames: BTreeMap<String, String> =
+        api.backend.ledger().renames().map(|(former, current)| (former.to_owned(), new_name(current))).collect();
+    renames.extend(renamed.iter().cloned());
+
+    let gone = pruned.iter().copied().chain(renamed.iter().map(|(from, _)| from.as_str()));
+    let changed = new.iter().map(|new| new.definition.name.as_str()).chain(gone).collect();
     let mut stored = neighbours(api, new, &changed);
     // A workflow of another team that a new definition still names has passed `authorize`.
-    let named: BTreeSet<String> = new.iter().flat_map(|new| mentions(new.definition)).map(|one| one.other).collect();
+    let mentioned = new.iter().flat_map(|new| mentions(new.definition)).map(|one| one.other);
+    let named: BTreeSet<String> = mentioned.map(|name| renames.get(&name).cloned().unwrap_or(name)).collect();
     stored.retain(|(run, definition)| caller.may_use_job(run) || named.contains(&definition.name));
     let all: Vec<&Workflow> =
         new.iter().map(|new| new.definition).chain(stored.iter().map(|(_, old)| &**old)).collect();
@@ -146,7 +163,7 @@ pub(crate) fn check(
 
     let mut problems = Vec::new();
     let mut warnings = Vec::new();
-    for finding in links::check(&all) {
+    for finding in links::check(&all, &renames) {
         match place_of(&finding.workflow).map(|place| format!("{place}{}", finding.pointer)) {
             Some(pointer) if finding.is_error => problems.push(Problem::invalid_field(pointer, finding.detail)),
             Some(pointer) => warnings.push(Warning::new(&pointer, finding.detail)),

@@ -3,6 +3,7 @@
 use crate::http::request::Caller;
 use relais_core::ledger::Ledger;
 use relais_protocol::access::document::DocumentKind;
+use relais_protocol::workflows::watch::Watch;
 use relais_spec::FieldError;
 use relais_spec::access::Planned;
 use relais_spec::json::Json;
@@ -31,8 +32,10 @@ pub(super) fn errors(ledger: &Ledger, caller: &Caller, workflow: &ValidWorkflow,
         let before = WatchedFolder::of(before, &stored_roots);
         errors.extend(before.and_then(|before| folder.error_of_change(&before)));
     } else {
-        let mut others = stored.iter().filter_map(|other| WatchedFolder::of(other, &stored_roots));
-        errors.extend(others.find_map(|other| folder.error_of_twin(&other)));
+        let of_twin = |other: &&Watch| {
+            folder.error_of_twin(&WatchedFolder::of(other, &stored_roots)?, ledger.current_name(&other.workflow))
+        };
+        errors.extend(stored.iter().find_map(of_twin));
     }
     errors
 }

@@ -13,12 +13,13 @@ use relais_protocol::fields::field;
 use relais_protocol::jobs::job::Job;
 use relais_protocol::jobs::role::WorkflowRun;
 use relais_protocol::jobs::spec::JobSpec;
+use relais_protocol::json_text::members;
 use relais_protocol::queues::queue::QueuePattern;
 use relais_protocol::record::{Record, Submit};
 use relais_spec::access::Planned;
 use relais_spec::default_queue;
 use relais_spec::json::{self, Json, Object};
-use relais_spec::project::DEFAULT_ENVIRONMENT;
+use relais_spec::project::{DEFAULT_ENVIRONMENT, RENAMED_FROM};
 use relais_workflow::definition::params;
 use relais_workflow::trials::preview::Known;
 use relais_workflow::trials::{self, Earlier, TrialPlan};
@@ -134,7 +135,9 @@ impl TryBody {
         let mut all: Vec<ValidWorkflow> = Vec::new();
         for (at, text) in std::iter::once(&self.definition).chain(self.children.iter().flatten()).enumerate() {
             let text = request.caller.with_default_queue(text.get().as_bytes(), default_queue::in_workflow);
-            let checked = check(api, &request.caller, &text, None, &Planned::new());
+            let (text, renamed_from) = without_former_name(&text);
+            let deploy = super::Deploy { renamed_from: renamed_from.as_deref(), pruned: &[] };
+            let checked = check(api, &request.caller, &text, None, &Planned::new(), deploy);
             let workflow = checked.map_err(|problem| problem.with_pointer_prefix(&pointer_of(at)))?;
             if all.iter().any(|other| other.definition.name == workflow.definition.name) {
                 return Err(Problem::invalid_field(
@@ -160,7 +163,7 @@ impl TryBody {
         let new: Vec<NewDefinition<'_>> = (0..all.len())
             .map(|at| NewDefinition { definition: &all[at].definition, pointer: pointer_of(at) })
             .collect();
-        links::check(api, &request.caller, &new, &[])?;
+        links::check(api, &request.caller, &new, &[], &[])?;
         Ok(all)
     }
 
@@ -299,4 +302,13 @@ pub(crate) async fn preview(api: &Api, request: &Request) -> HandlerResult {
     let children: Vec<&Workflow> = workflows[1..].iter().map(|child| &child.definition).collect();
     let cursors = known.moved_cursors(workflow, &plan, &children);
     Response::json(&TrialPreview { steps, cursors, warnings: plan.warnings })
+}
+
+/// A file may have `renamed_from`, which only `apply` acts on.
+fn without_former_name(text: &[u8]) -> (Vec<u8>, Option<String>) {
+    let mut fields = str::from_utf8(text).ok().and_then(members::of).unwrap_or_default();
+    match fields.remove(RENAMED_FROM) {
+        Some(name) => (members::write(&fields).into_bytes(), serde_json::from_str(name).ok()),
+        None => (text.to_vec(), None),
+    }
 }

@@ -5,6 +5,7 @@ use crate::Api;
 use crate::backend::Backend;
 use crate::http::request::Caller;
 use crate::resources::definitions::uses::Uses;
+use crate::resources::project_deploys::ProjectDeploy;
 use crate::resources::runs::redaction::shown_to;
 use crate::resources::schedules::view::{RunView, ScheduleView};
 use crate::schema::{self, Id, Time};
@@ -21,7 +22,7 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 /// The fields of a response that a client may send back, although it can't set them.
-const READ_ONLY: [&str; 23] = [
+const READ_ONLY: [&str; 24] = [
     "awaited",
     "passed_over",
     "queues",
@@ -33,6 +34,7 @@ const READ_ONLY: [&str; 23] = [
     "name",
     "version",
     "project",
+    "project_deploy",
     "times",
     "paused",
     "status",
@@ -83,6 +85,8 @@ pub(crate) struct WorkflowView {
     version: String,
     /// The project that defines the workflow.
     project: Option<String>,
+    /// That project's last deploy.
+    project_deploy: Option<ProjectDeploy>,
     /// The workflow's schedule in plain English.
     times: String,
     /// The workflows that this workflow's steps call as sub-workflows.
@@ -173,8 +177,13 @@ impl WorkflowView {
         let naming_it_in = |list: fn(&Links) -> &Vec<String>| -> Vec<String> {
             let ledger = backend.ledger();
             let others = links::naming(&ledger, name.as_str()).filter(|other| caller.may_use_job(&other.job));
-            let related = others
-                .filter(|other| other.job.fields.links().is_some_and(|links| list(links).contains(&name.to_string())));
+            let related = others.filter(|other| {
+                other
+                    .job
+                    .fields
+                    .links()
+                    .is_some_and(|links| list(links).iter().any(|named| ledger.is_same_name(named, name.as_str())))
+            });
             related.map(|other| other.name.to_string()).collect()
         };
         let queues = backend.ledger().reached_queues(&schedule.job);
@@ -203,6 +212,7 @@ impl WorkflowView {
             steps: raw("steps"),
             version: schedule.definition().version()?.name(),
             project: schedule.fields.project().cloned(),
+            project_deploy: schedule.fields.project().and_then(|project| ProjectDeploy::of(&backend.ledger(), project)),
             times,
             calls: own.calls,
             waits_for: own.waits_for,

@@ -14,7 +14,15 @@ const NAMED_MAX: usize = 10;
 /// Says in one line what is wrong, and why.
 pub(crate) fn headline(alert: &Alert) -> String {
     let separator = if alert.error.is_empty() { "" } else { ": " };
-    one_line(&format!("{}{separator}{}", alert.local_summary, alert.error))
+    one_line(&format!("{}{separator}{}", alert.local_summary, error_of(alert)))
+}
+
+/// An exit code is seldom the cause, so this adds the line of output that is.
+fn error_of(alert: &Alert) -> String {
+    match alert.error_line.as_ref().filter(|line| !alert.error.contains(*line)) {
+        Some(line) => format!("{}: {line}", alert.error),
+        None => alert.error.clone(),
+    }
 }
 
 /// Returns a line for each open alert of a workflow or a schedule.
@@ -67,7 +75,14 @@ fn print_open(printer: Printer, alerts: &[Alert], now: Option<UnixMs>) -> Result
         if alert.silenced_until.is_some() {
             channels += " (silenced)";
         }
-        table.wrapped_row([&alert.id, &alert.local_summary, &since, &alert.count.to_string(), &channels, &alert.error]);
+        table.wrapped_row([
+            &alert.id,
+            &alert.local_summary,
+            &since,
+            &alert.count.to_string(),
+            &channels,
+            &error_of(alert),
+        ]);
     }
     table.print()
 }
@@ -98,6 +113,7 @@ pub(super) fn one(printer: Printer, response: &Response) -> Result<(), Failure> 
     table.field("id", &alert.id);
     table.field("alert", &alert.local_summary);
     table.field("error", &alert.error);
+    table.field("cause", alert.error_line.as_deref().unwrap_or_default());
     table.field("since", &utc_time(&alert.since));
     table.field("count", &alert.count.to_string());
     table.field("no success for", &alert.times_without_success.join(", "));

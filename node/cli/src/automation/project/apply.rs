@@ -3,7 +3,7 @@
 use super::documents::{self, Documents, PROJECT_FILE, Project};
 use super::file_changes::FileChanges;
 use super::sent::Lookalike;
-use super::{changes, cluster, leftovers};
+use super::{changes, cluster, last_deploy, leftovers};
 use crate::automation::services::Waiter;
 use crate::shared::args::ClientOptions;
 use crate::shared::failure::Failure;
@@ -31,9 +31,15 @@ pub(crate) struct Apply {
     /// Show what would change without applying it
     #[arg(long)]
     dry_run: bool,
-    /// Wait until every service in the files is deployed and stays healthy; fail if a deploy fails
+    /// Wait until all services in the files are fully healthy, including the unchanged ones
     #[arg(long, conflicts_with = "dry_run")]
     wait: bool,
+    /// Don't wait for the deploys of changed services. By default, the command fails if one is rolled back
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
+    /// Prune definitions that are in use, replace an entire project, or change objects that belong to another project
+    #[arg(long)]
+    force: bool,
     /// Switch the project to a different environment without asking. A script must pass this to switch
     #[arg(short, long)]
     yes: bool,
@@ -71,6 +77,11 @@ struct Files {
     has_unsent_files: bool,
     #[arg(skip)]
     switches_environment: bool,
+    #[arg(skip)]
+    is_forced: bool,
+    /// The project's revision in the plan. It is empty for a node that doesn't record deploys.
+    #[arg(skip)]
+    revision: String,
     #[command(flatten)]
     options: ClientOptions,
 }
@@ -80,12 +91,19 @@ impl Apply {
         self.files.check_cluster().await?;
         let documents = self.files.read()?;
         self.files.send_files(&documents, self.dry_run).await?;
-        if !self.may_change_environment(&documents).await? {
+        self.files.is_forced = self.force;
+        let mut plan = self.files.plan(&documents).await?;
+        if !self.may_change_environment(&plan)? {
             tell!("relais: nothing was changed");
             return Ok(1);
         }
+        if self.files.switches_environment {
+            plan = self.files.plan(&documents).await?;
+        }
+        self.files.check_plan(&documents, &plan).await?;
 
-        let waiters = if self.wait { self.waiters(&documents).await? } else { Vec::new() };
+        let waiters = self.waiters(&plan).await?;
+        self.files.revision = plan.revision;
         self.files.send(&documents, self.dry_run, true).await?;
 
         let printer = self.files.options.printer();
@@ -102,14 +120,13 @@ impl Apply {
 
     /// Asks a person at a terminal before the values of one environment replace those of another. Without an answer or
     /// `--yes`, the cluster rejects that.
-    async fn may_change_environment(&mut self, documents: &Documents) -> Result<bool, Failure> {
+    fn may_change_environment(&mut self, plan: &Applied) -> Result<bool, Failure> {
         let printer = self.files.options.printer();
         let may_ask = printer.can_ask() && !self.files.strict;
         if self.dry_run || self.files.env.is_none() || !(self.yes || may_ask) {
             return Ok(true);
         }
 
-        let plan: Applied = self.files.post(documents, true).await?.json()?;
         let Some(warning) = plan.warnings.iter().find(|warning| warning.pointer == "/environment") else {
             return Ok(true);
         };
@@ -119,13 +136,18 @@ impl Apply {
         Ok(self.files.switches_environment)
     }
 
-    async fn waiters(&self, documents: &Documents) -> Result<Vec<Waiter>, Failure> {
+    async fn waiters(&self, plan: &Applied) -> Result<Vec<Waiter>, Failure> {
         let client = self.files.options.client()?;
-        let plan: Applied = self.files.post(documents, true).await?.json()?;
+        let is_awaited = |object: &&AppliedObject| match object.action.as_str() {
+            _ if object.kind != "service" || self.no_wait || self.dry_run => false,
+            "unchanged" => self.wait,
+            action => action != "delete",
+        };
 
         let mut waiters = Vec::new();
-        for service in plan.objects.iter().filter(|object| object.kind == "service" && object.action != "delete") {
-            waiters.push(Waiter::before_change(&client, &service.name).await?);
+        for service in plan.objects.iter().filter(is_awaited) {
+            let waiter = Waiter::before_change(&client, &service.name).await?;
+            waiters.extend(if self.wait { Some(waiter) } else { waiter.for_deploy() });
         }
         Ok(waiters)
     }
@@ -137,6 +159,9 @@ impl Diff {
             self.files.check_cluster().await?;
             let documents = self.files.read()?;
             self.files.send_files(&documents, true).await?;
+            if self.files.strict || self.files.prune && !documents.lookalikes.is_empty() {
+                self.files.check_plan(&documents, &self.files.plan(&documents).await?).await?;
+            }
             self.files.send(&documents, true, false).await
         };
         match compared.await {
@@ -167,6 +192,10 @@ impl Files {
         cluster::check(&self.path, self.env.as_deref(), &self.options).await
     }
 
+    async fn plan(&self, documents: &Documents) -> Result<Applied, Failure> {
+        Ok(self.post(documents, true).await?.json()?)
+    }
+
     async fn post(&self, documents: &Documents, dry_run: bool) -> Result<Response, Failure> {
         // The server catches a warning that has come up since the dry run.
         let request = self.request(documents, dry_run, self.strict && !dry_run);
@@ -175,20 +204,30 @@ impl Files {
     }
 
     fn request(&self, documents: &Documents, dry_run: bool, is_strict: bool) -> Request {
-        let project = json!(documents.project.as_ref().map(|project| &project.name));
-        let list = documents.all.iter().map(|document| document.json.as_str()).collect::<Vec<_>>().join(",");
-        let strict = if is_strict { r#""strict":true,"# } else { "" };
-        let owner = documents.project.as_ref().and_then(|project| project.queues.as_ref());
-        let queues = owner.map(|queues| format!(r#""queues":{},"#, json!(queues))).unwrap_or_default();
-        let environment =
-            self.env.as_ref().map(|name| format!(r#""environment":{},"#, json!(name))).unwrap_or_default();
-        let switch = if self.switches_environment { r#""switch_environment":true,"# } else { "" };
-        let unsent = if self.has_unsent_files { r#""files_unsent":true,"# } else { "" };
-        let body = format!(
-            r#"{{"project":{project},{queues}{environment}{switch}"prune":{},{strict}{unsent}"documents":[{list}]}}"#,
-            self.prune
-        );
+        let project = documents.project.as_ref();
+        let mut fields = json!({"project": project.map(|project| &project.name), "prune": self.prune});
+        let is_recorded = !self.revision.is_empty();
+        let optional = [
+            ("queues", json!(project.and_then(|project| project.queues.as_ref()))),
+            ("environment", json!(self.env)),
+            ("switch_environment", json!(self.switches_environment)),
+            ("strict", json!(is_strict)),
+            ("force", json!(self.is_forced)),
+            ("files_unsent", json!(self.has_unsent_files)),
+            ("revision", json!(is_recorded.then_some(&self.revision))),
+            (
+                "commit",
+                json!(project.filter(|_| is_recorded).and_then(|project| last_deploy::commit_of(&project.root))),
+            ),
+        ];
+        // The previous release rejects the fields that it doesn't know.
+        for (name, value) in optional.into_iter().filter(|(_, value)| !value.is_null() && *value != false) {
+            fields[name] = value;
+        }
 
+        // The documents stay text, which keeps their numbers exact.
+        let list = documents.all.iter().map(|document| document.json.as_str()).collect::<Vec<_>>().join(",");
+        let body = format!(r#"{{"documents":[{list}],{}"#, &fields.to_string()[1..]);
         Request::post(if dry_run { "/v1/apply?dry_run=true" } else { "/v1/apply" }, body)
     }
 
@@ -247,16 +286,14 @@ impl Files {
 
     /// Returns whether anything differs.
     async fn send(&self, documents: &Documents, dry_run: bool, shows_unchanged: bool) -> Result<bool, Failure> {
-        if self.strict || self.prune && !documents.lookalikes.is_empty() {
-            let plan: Applied = self.post(documents, true).await?.json()?;
-            self.check_plan(documents, &plan).await?;
-        }
-
         let response = self.post(documents, dry_run).await?;
         let applied: Applied = response.json()?;
         print_warnings(documents, &applied);
 
         let printer = self.options.printer();
+        if let Some(deploy) = applied.project_deploy.as_ref().filter(|_| dry_run) {
+            printer.note(&format!("the project was last deployed {}", last_deploy::in_words(deploy)));
+        }
         let is_changed = |object: &&AppliedObject| object.action != "unchanged";
         let mut shown = applied
             .objects
@@ -292,13 +329,15 @@ async fn lines(object: &AppliedObject, dry_run: bool, files: &mut FileChanges<'_
         (action, false) => format!("{action}d"),
     };
     let mut lines = vec![format!("{} {} {what}", object.kind, object.name)];
+    lines.extend(object.renamed_from.as_ref().map(|former| format!("  renamed from {former}")));
     let is_in_list = |pointer: &str| {
         object
             .file_lists
             .iter()
             .any(|list| pointer == list.pointer || pointer.starts_with(&format!("{}/", list.pointer)))
     };
-    for difference in object.differences.iter().filter(|difference| !is_in_list(&difference.pointer)) {
+    let is_shown = |pointer: &str| !is_in_list(pointer) && pointer != "/workflow";
+    for difference in object.differences.iter().filter(|difference| is_shown(&difference.pointer)) {
         lines.extend(changes::describe(&field_at(&difference.pointer), &difference.before, &difference.after));
     }
     for list in &object.file_lists {
@@ -310,7 +349,7 @@ async fn lines(object: &AppliedObject, dry_run: bool, files: &mut FileChanges<'_
             Err(failure) => lines.push(format!("  {field}: the files changed, but can't be listed: {failure}")),
         }
     }
-    if object.action == "update" && object.differences.is_empty() {
+    if object.action == "update" && object.differences.is_empty() && object.renamed_from.is_none() {
         lines.push(
             if object.kind == "workflow" {
                 "  the order of its steps or parameters differs"

@@ -1,7 +1,9 @@
 //! `relais schema`: prints a JSON Schema of the documents, made from the description of the API.
 
+use super::kinds::{ABOUT_FORMER_NAME, has_former_name};
 use crate::shared::failure::Failure;
 use crate::shared::output::{Format, Printer};
+use relais_spec::project::RENAMED_FROM;
 use serde_json::{Map, Value, json};
 
 pub(crate) const DESCRIPTION: &str = include_str!("../../../../api/openapi.exact.json");
@@ -44,6 +46,9 @@ pub(super) fn schema() -> Value {
     let document = |(key, name): (&str, &str)| {
         let mut schema = known[name].clone();
         schema["properties"][key] = json!({"type": "string", "description": format!("The name of the {key}.")});
+        if has_former_name(key) {
+            schema["properties"][RENAMED_FROM] = json!({"type": "string", "description": ABOUT_FORMER_NAME});
+        }
         schema["required"] = schema["required"].as_array().into_iter().flatten().cloned().chain([key.into()]).collect();
         schema
     };

@@ -42,13 +42,7 @@ pub(crate) fn trouble(schedule: &Schedule) -> Option<String> {
         "failing" if schedule.consecutive_failures == 0 => "an earlier failure is still unresolved".to_owned(),
         "failing" => "its last run failed".to_owned(),
         "late" => "a run didn't succeed by its deadline".to_owned(),
-        "skipping" => {
-            "its runs are being skipped, because an earlier run hasn't finished or another job holds the same unique key"
-                .to_owned()
-        }
         "missed" => "its last run was missed, because no node could submit the job".to_owned(),
-        "waiting" => "its runs are piling up because they can't start".to_owned(),
-        "cancelled" => "its last run was cancelled".to_owned(),
         _ => return None,
     })
 }

@@ -1,5 +1,6 @@
 //! Prints services and their instances.
 
+use crate::automation::project::last_deploy;
 use crate::shared::definitions::lacking;
 use crate::shared::failure::{Failure, one_line};
 use crate::shared::output::humanize::{joined_or, relative_time};
@@ -102,6 +103,7 @@ pub(super) fn one(printer: Printer, response: &Response) -> Result<(), Failure> 
             other => table.field(field, &other.to_string()),
         }
     }
+    table.field("project deployed", &service.project_deploy.as_ref().map(last_deploy::in_words).unwrap_or_default());
     if let Some(deploy) = &service.deploy {
         table.field("deploy", &format!("{}, {}", deploy.number, deploy.state));
         table.field("  why", &rolled_back(&service).unwrap_or_default());

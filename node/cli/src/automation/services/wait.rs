@@ -18,6 +18,9 @@ pub(crate) struct Waiter {
     name: String,
     /// The newest deploy before the change.
     earlier: Option<Deploy>,
+    was_stopped: bool,
+    /// Whether the wait ends with the deploy, even if the cluster has no room for some instances.
+    ends_with_deploy: bool,
 }
 
 /// The two sides of a split can use the same number.
@@ -27,11 +30,22 @@ fn is_same(one: &Deploy, other: &Deploy) -> bool {
 
 impl Waiter {
     pub(crate) async fn before_change(client: &Client, name: &str) -> Result<Self, Failure> {
-        let earlier = match client.send(&Request::get(format!("/v1/services/{name}")).current()).await {
+        let stored = match client.send(&Request::get(format!("/v1/services/{name}")).current()).await {
             Err(relais_client::Error::Refused(problem)) if problem.status == 404 => None,
-            response => response?.json::<Service>()?.deploy,
+            response => Some(response?.json::<Service>()?),
         };
-        Ok(Self { name: name.to_owned(), earlier })
+        let was_stopped = stored.as_ref().is_some_and(|service| service.status == "stopped");
+        Ok(Self {
+            name: name.to_owned(),
+            earlier: stored.and_then(|service| service.deploy),
+            was_stopped,
+            ends_with_deploy: false,
+        })
+    }
+
+    /// Waits only for the deploy that the change begins. A stopped service isn't deployed until somebody starts it.
+    pub(crate) fn for_deploy(self) -> Option<Self> {
+        (!self.was_stopped).then_some(Self { ends_with_deploy: true, ..self })
     }
 
     /// Returns the service as it was last seen.
@@ -53,6 +67,11 @@ impl Waiter {
                 if service.deploy.is_some() {
                     let history: Vec<Deploy> = get(format!("/v1/services/{name}/deploys")).await?.rows("deploys")?;
                     self.judge(&history, &mut followed)?;
+                    let is_running =
+                        |own: &Deploy| history.iter().any(|one| is_same(one, own) && one.state == "running");
+                    if self.ends_with_deploy && !followed.iter().any(is_running) {
+                        return Ok(response);
+                    }
                 }
                 self.check_instances(&service)?;
             } else if was_started {

@@ -17,8 +17,9 @@ pub(super) fn subject_of(alert: &Alert) -> String {
 
 /// Returns one warning for each group, with its newest alert.
 pub(super) fn findings(alerts: &[Alert]) -> Vec<Finding> {
-    // The status of the cluster tells its own trouble.
-    let is_of_work = |alert: &&Alert| !["node", "backup"].contains(&alert.subject.as_str());
+    // Other checks describe these in more detail.
+    let is_of_work =
+        |alert: &&Alert| !["node", "backup", "token"].contains(&alert.subject.as_str()) && alert.work != "stuck_jobs";
     let newest: BTreeMap<&String, &Alert> =
         alerts.iter().filter(is_of_work).map(|alert| (&alert.group, alert)).collect();
 

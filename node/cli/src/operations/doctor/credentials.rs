@@ -10,10 +10,6 @@ use relais_protocol::time::UnixMs;
 
 /// API tokens that end within this many days are a warning.
 const TOKEN_DAYS: u64 = 7;
-/// Nodes renew their certificates 30 days before the end. If one has fewer days left, it can't.
-const CERTIFICATE_DAYS: u64 = 20;
-/// The certificate authority should be replaced this many days before its end.
-const AUTHORITY_DAYS: u64 = 180;
 
 /// Checks whether tokens end soon, and whether there is an admin token.
 pub(super) fn check_tokens(tokens: &[types::Token], now: Option<UnixMs>) -> Finding {
@@ -77,34 +73,27 @@ pub(super) fn check_open_nodes(nodes: &[types::Node], _: Option<UnixMs>) -> Vec<
     nodes.iter().filter_map(warning).collect()
 }
 
-/// Checks whether certificates expire soon, and whether a replacement of the certificate authority waits for a node.
+/// Checks for expired certificates, and for a replacement of the certificate authority that waits for a node. A certificate that
+/// expires soon has an alert.
 pub(super) fn check_certificates(certificates: &types::Certificates, now: Option<UnixMs>) -> Vec<Finding> {
-    let ends_within = |end: &Option<String>, days: u64| {
-        let end = end.as_deref().and_then(|text| UnixMs::parse_rfc3339(text).ok());
-        end.zip(now).is_some_and(|(end, now)| end.since(now) < days * DAY_MS)
-    };
+    let has_passed = |end: &&String| UnixMs::parse_rfc3339(end).ok().zip(now).is_some_and(|(end, now)| end <= now);
     let mut findings = Vec::new();
     for node in &certificates.nodes {
-        let end = [&node.expires_at, &node.http_expires_at].into_iter().find(|end| ends_within(end, CERTIFICATE_DAYS));
+        let end = node.expires_at.iter().chain(&node.http_expires_at).find(has_passed);
         findings.extend(end.map(|end| {
-            Finding::warning(
-                format!("node {}", node.name),
-                format!("can't renew its certificate, which expires at {}", end.as_deref().unwrap_or_default()),
-                "check the node's log; renewal requires accurate clocks and a connection to a voter",
+            Finding::bad(
+                "certificates",
+                format!("a certificate of node {} expired at {end}", node.name),
+                "replace the files in the node's `http_tls`, or check its log for why it can't renew its own certificate",
             )
         }));
-    }
-    let end = &Some(certificates.authority.expires_at.clone());
-    if ends_within(end, AUTHORITY_DAYS) {
-        let detail = format!("the certificate authority expires at {}", end.as_deref().unwrap_or_default());
-        findings.push(Finding::warning("certificates", detail, "replace it with `relais cluster rotate-ca`"));
     }
     if let Some(rotation) = &certificates.rotation {
         let next = "start or remove the offline nodes; until then, the old CA is still trusted";
         findings.push(Finding::warning("certificates", describe_rotation(rotation), next));
     }
     if findings.is_empty() {
-        findings.push(Finding::good("certificates", "valid, and not close to expiry"));
+        findings.push(Finding::good("certificates", "none has expired"));
     }
     findings
 }
@@ -116,19 +105,18 @@ mod tests {
     use serde_json::{Value, json};
 
     #[test]
-    fn certificates_that_are_not_renewed_are_warnings() {
+    fn expired_certificates_and_stuck_rotations_are_reported() {
         let now = UnixMs::parse_rfc3339("2026-11-22T10:00:00Z").ok();
         let check = |node: &str, http: &str, authority: &str, rotation: Value| {
             let nodes = json!([{"name": "n1", "expires_at": node, "http_expires_at": http}, {"name": "n2"}]);
             let all = json!({"authority": {"expires_at": authority}, "rotation": rotation, "nodes": nodes});
             check_certificates(&parse(all), now)
         };
-        let (soon, later, years) = ("2026-12-02T10:00:00Z", "2027-01-22T10:00:00Z", "2036-11-22T10:00:00Z");
+        let (past, later, years) = ("2026-11-21T10:00:00Z", "2027-01-22T10:00:00Z", "2036-11-22T10:00:00Z");
         assert_eq!(check(later, later, years, Value::Null)[0].level, Level::Good);
-        for found in [check(soon, later, years, Value::Null), check(later, soon, years, Value::Null)] {
-            assert_eq!((found.len(), found[0].level, found[0].subject.as_str()), (1, Level::Warning, "node n1"));
+        for found in [check(past, later, years, Value::Null), check(later, past, years, Value::Null)] {
+            assert_eq!((found.len(), found[0].level), (1, Level::Bad));
         }
-        assert!(check(later, later, later, Value::Null)[0].next.contains("rotate-ca"));
         let stuck = check(later, later, years, json!({"step": "renew", "waiting_for": ["n2"]}));
         assert!(stuck[0].level == Level::Warning && stuck[0].detail.ends_with("waiting for n2"), "{stuck:?}");
     }

@@ -103,8 +103,9 @@ fn colour_of(text: &str) -> Option<Color> {
         "failed" | "failing" | "late" | "wrong" | "lost" | "timed_out" | "expired" | "offline" | "no dispatcher" => {
             Some(Color::Red)
         }
-        "retrying" | "skipping" | "missed" | "waiting" | "warning" | "suspect" | "limited" | "draining"
-        | "running (limited)" => Some(Color::Yellow),
+        "retrying" | "missed" | "waiting" | "warning" | "suspect" | "limited" | "draining" | "running (limited)" => {
+            Some(Color::Yellow)
+        }
         "cancelled" | "left" => Some(Color::DarkGrey),
         _ => None,
     }

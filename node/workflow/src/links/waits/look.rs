@@ -212,7 +212,8 @@ impl<S: Source> OpenWait<'_, S> {
             };
         }
         if !self.wait.has_timed_out() {
-            return Ok(Look::sleep(WakeOn::EndOfRun(other_workflow(self.wait))));
+            let first_name = self.source.ledger().first_name(&other_workflow(self.wait)).to_owned();
+            return Ok(Look::sleep(WakeOn::EndOfRun(first_name)));
         }
 
         let timeout = duration_text(self.wait.spec.fields.timeout().copied().unwrap_or_default());
@@ -300,7 +301,8 @@ impl<S: Source> OpenWait<'_, S> {
         let mut line: Vec<Job> = self.source.ledger().ancestors(self.run).collect();
         line.push(self.run.clone());
 
-        if line.iter().any(|above| above.schedule() == Some(child)) {
+        if line.iter().any(|above| above.schedule().is_some_and(|name| self.source.ledger().is_same_name(name, child)))
+        {
             return Err(format!("`{child}` would call itself; remove the cycle"));
         }
         if line.len() > DEPTH_MAX {

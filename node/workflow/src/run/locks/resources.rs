@@ -196,7 +196,8 @@ impl Locks {
                 // The step's name is left out, because its cursor follows it when it is renamed.
                 let values = load.copy.values_in_default_name().into_iter();
                 let name: String = values.map(|path| format!("~${{{{ {} }}}}", path.join("."))).collect();
-                for [name] in known.for_each_item(step, [&format!("{}~{name}", workflow.name)]) {
+                let name = format!("{}~{name}", source.ledger().first_name(&workflow.name));
+                for [name] in known.for_each_item(step, [&name]) {
                     self.add(Resource::Cursor { queue: step.queue.clone(), name }, mode);
                 }
             }

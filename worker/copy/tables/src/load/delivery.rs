@@ -2,12 +2,14 @@
 //!
 //! Each name has a history in `relais_loaded_files`. So does each path, because several directories may use the same name.
 //! A version has two rows there. The first is the history's prefix, a sequence number and the file's size, so the latest version
-//! is the history's highest row. The second is a hash of that row and of the contents.
+//! is the history's highest row. The second is a hash of that row and of the contents. A JSON array doesn't grow
+//! at its very end, so it gets a third row for its contents up to the last item.
 
 use super::Loader;
 use crate::error::{Error, Result};
 use crate::format::Reader;
 use crate::row::Row;
+use relais_formats::FileType;
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read, Seek};
@@ -18,6 +20,8 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 const PREFIX_DIGITS: usize = 14;
 const NUMBER_DIGITS: usize = 7;
 const SIZE_DIGITS: usize = 11;
+/// How far from the end of a JSON file its last item is looked for.
+const JSON_TAIL_BYTES: u64 = 1_024;
 const ROWS_PER_KEEP_ALIVE: u64 = 100_000;
 
 /// A file that an incremental load has downloaded.
@@ -53,9 +57,17 @@ impl History {
         hashed(&format!("{}\n{digest}", self.row()))
     }
 
-    fn next_rows(&self, size: u64, digest: u128) -> [String; 2] {
+    fn items_row(&self, digest: u128) -> String {
+        hashed(&format!("{}\nitems {digest}", self.row()))
+    }
+
+    fn next(&self, size: u64) -> Self {
         let size = size.min(10_u64.pow(SIZE_DIGITS as u32) - 1);
-        let next = Self { prefix: self.prefix.clone(), number: self.number + 1, size };
+        Self { prefix: self.prefix.clone(), number: self.number + 1, size }
+    }
+
+    fn next_rows(&self, size: u64, digest: u128) -> [String; 2] {
+        let next = self.next(size);
         [next.row(), next.contents_row(digest)]
     }
 }
@@ -64,7 +76,7 @@ fn hashed(text: &str) -> String {
     format!("{:032x}", xxh3_128(text.as_bytes()))
 }
 
-fn digest_of(file: &File, length: u64) -> io::Result<u128> {
+fn hasher_after(file: &File, length: u64) -> io::Result<Xxh3> {
     const CHUNK: u64 = 256 << 10;
     let (mut hasher, mut buffer) = (Xxh3::new(), vec![0; length.min(CHUNK) as usize]);
     for offset in (0..length).step_by(CHUNK as usize) {
@@ -72,7 +84,37 @@ fn digest_of(file: &File, length: u64) -> io::Result<u128> {
         file.read_exact_at(chunk, offset)?;
         hasher.update(chunk);
     }
-    Ok(hasher.digest128())
+    Ok(hasher)
+}
+
+fn digest_of(file: &File, length: u64) -> io::Result<u128> {
+    Ok(hasher_after(file, length)?.digest128())
+}
+
+/// The start of a JSON file, up to a closing brace that may end an item.
+struct Items {
+    length: u64,
+    digest: u128,
+    /// Whether the array ends here.
+    is_last: bool,
+}
+
+/// Returns the places shortly before `end` at which an item may end.
+fn item_ends(file: &File, end: u64) -> io::Result<Vec<Items>> {
+    let start = end.saturating_sub(JSON_TAIL_BYTES);
+    let mut hasher = hasher_after(file, start)?;
+    let mut tail = vec![0; (end - start) as usize];
+    file.read_exact_at(&mut tail, start)?;
+
+    let mut ends = Vec::new();
+    for (index, byte) in tail.iter().enumerate() {
+        hasher.update(&[*byte]);
+        if *byte == b'}' {
+            let is_last = tail[index + 1..].trim_ascii_start().starts_with(b"]");
+            ends.push(Items { length: start + index as u64 + 1, digest: hasher.digest128(), is_last });
+        }
+    }
+    Ok(ends)
 }
 
 impl Loader {
@@ -114,10 +156,19 @@ impl Loader {
         if !is_repeat {
             rows.extend(of_name.next_rows(size, digest));
             let mut loaded_part = None;
+            let mut loaded = loaded_bytes.filter(|length| *length > 0).map(|length| (length, String::new()));
+            if self.spec.format.kind == FileType::Json {
+                let last_item = item_ends(&file, size)?.into_iter().rfind(|items| items.is_last);
+                rows.extend(last_item.map(|items| of_name.next(size).items_row(items.digest)));
+                if loaded.is_none() && !delivery.is_needed_again && of_name.size < size {
+                    loaded = self.loaded_items(&file, &of_name)?;
+                }
+            }
+
             // An upsert can safely repeat the old rows.
-            if let Some(length) = loaded_bytes.filter(|length| *length > 0 && self.mapping.key.is_empty()) {
+            if let Some((length, closing)) = loaded.filter(|_| self.mapping.key.is_empty()) {
                 file.rewind()?;
-                io::copy(&mut (&file).take(length), loaded_part.insert(scratch_file()?))?;
+                io::copy(&mut (&file).take(length).chain(closing.as_bytes()), loaded_part.insert(scratch_file()?))?;
             }
             self.load_after(Some(shown_name), partition, file, loaded_part)?;
         }
@@ -125,6 +176,14 @@ impl Loader {
             files.insert(&mut *self.session, rows)?;
         }
         Ok(!is_repeat)
+    }
+
+    /// Returns the length of the items with which a JSON array still begins, and the text that would close it there.
+    fn loaded_items(&mut self, file: &File, latest: &History) -> Result<Option<(u64, String)>> {
+        let ends = item_ends(file, latest.size)?;
+        let known = self.known_files(&ends.iter().map(|items| latest.items_row(items.digest)).collect())?;
+        let loaded = ends.iter().find(|items| known.contains(&latest.items_row(items.digest)));
+        Ok(loaded.map(|items| (items.length, format!("]{}", "}".repeat(self.spec.format.path.len())))))
     }
 
     fn histories(&mut self, subjects: [&str; 2]) -> Result<[History; 2]> {

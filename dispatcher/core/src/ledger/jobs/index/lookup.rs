@@ -29,14 +29,13 @@ impl<'a> Lookup<'a> {
             since: _,
             until: _,
             group: _,
-            schedule,
+            schedule_names: _,
             task,
             search,
         } = filter;
 
         let mut terms: Vec<Term> = labels.iter().map(|(key, value)| Term::label(key, value)).collect();
         terms.extend(name_is.as_deref().map(Term::name));
-        terms.extend(schedule.as_deref().map(Term::schedule));
         terms.extend(task.as_deref().map(Term::task));
 
         Self {
@@ -55,7 +54,9 @@ impl<'a> Lookup<'a> {
     /// Returns how many jobs meet each condition, other than those on the state, the queue and the time.
     fn conditions(&self, block: &Block) -> impl Iterator<Item = Counts> {
         let of_terms = self.terms.iter().map(|term| block.counts_of(*term));
-        of_terms.chain(self.filter.name.iter().map(|part| with_part_of_name(block, part)))
+        let names = &self.filter.schedule_names;
+        let of_schedule = (!names.is_empty()).then(|| of_schedules(block, names));
+        of_terms.chain(of_schedule).chain(self.filter.name.iter().map(|part| with_part_of_name(block, part)))
     }
 
     /// Returns `false` if no job of the block matches.
@@ -118,5 +119,11 @@ fn with_part_of_name(block: &Block, part: &str) -> Counts {
             add_counts(&mut sum, &block.counts_of(Term::name(name)));
         }
     }
+    sum
+}
+
+fn of_schedules(block: &Block, names: &[String]) -> Counts {
+    let mut sum = Counts::default();
+    names.iter().for_each(|name| add_counts(&mut sum, &block.counts_of(Term::schedule(name))));
     sum
 }

@@ -4,19 +4,14 @@ import { useSignal } from "@preact/signals";
 import { requestJson } from "../../api/client";
 import type { Alert, WorkflowRun } from "../../api/types";
 import { count, gist } from "../../format";
-import { useResource } from "../../live/resource";
 import { done } from "../../parts/dialogs";
 import { Ago, Badge, DataTable, Prose } from "../../parts/widgets";
 import { may, mayAnswer, mayEverywhere } from "../../rights";
 import { answer } from "../workflows/answer";
 import { dismiss, dismissGroup, inWords, silence } from "./actions";
-import { readErrorLine } from "./cause";
 import { hrefOfAlert, hrefOfGroup } from "./links";
 
 const TICK_MS = 5_000;
-const OUTPUT_POLL_MS = 600_000;
-/** Only so many groups show output, since each of their rows costs a request. */
-const GROUPS_WITH_OUTPUT = 10;
 
 interface Props {
   alerts: Alert[];
@@ -75,25 +70,12 @@ export function AlertTable({ alerts, groupsMax, rowsMax, onChange }: Props) {
         </thead>
         {grouped(alerts)
           .slice(0, groupsMax)
-          .map((group, at) => (
-            <Group
-              key={group[0]?.group}
-              alerts={group}
-              isNearTop={at < GROUPS_WITH_OUTPUT}
-              rowsMax={rowsMax}
-              onChange={onChange}
-            />
+          .map((group) => (
+            <Group key={group[0]?.group} alerts={group} rowsMax={rowsMax} onChange={onChange} />
           ))}
       </table>
     </DataTable>
   );
-}
-
-/** An exit code is seldom the cause. A list of alerts has no output, so each one is read by itself. */
-function ErrorLine({ id }: { id: string }) {
-  const line = useResource(`v1/alerts/${id}?consistency=local`, [], OUTPUT_POLL_MS, { read: readErrorLine }).value
-    .value;
-  return line ? <small class="mono call error-line">{line}</small> : null;
 }
 
 function ApproveButton({ alert, onChange }: { alert: Alert; onChange: () => void }) {
@@ -114,7 +96,7 @@ function ApproveButton({ alert, onChange }: { alert: Alert; onChange: () => void
   );
 }
 
-function Group({ alerts, rowsMax, onChange, isNearTop }: Props & { isNearTop: boolean }) {
+function Group({ alerts, rowsMax, onChange }: Props) {
   const showsAll = useSignal(false);
   const [first] = alerts;
   if (first === undefined) return null;
@@ -123,7 +105,7 @@ function Group({ alerts, rowsMax, onChange, isNearTop }: Props & { isNearTop: bo
 
   return (
     <tbody>
-      {shown.map((alert, at) => (
+      {shown.map((alert) => (
         <tr key={alert.id}>
           {alert === first ? <GroupName alert={alert} onChange={onChange} /> : <td />}
           <td class="alert-work">
@@ -137,7 +119,7 @@ function Group({ alerts, rowsMax, onChange, isNearTop }: Props & { isNearTop: bo
               <Badge word={alert.event} tone={alert.event === "waiting" ? "warn" : "bad"} />{" "}
               <Prose text={gist(alert.error)} />
             </div>
-            {isNearTop && at < rowsMax && alert.event === "failed" && <ErrorLine key={alert.count} id={alert.id} />}
+            {alert.error_line && <small class="mono call error-line">{alert.error_line}</small>}
           </td>
           <td class="when">
             <Ago at={alert.since} tick={TICK_MS} />

@@ -8,10 +8,8 @@ import { hrefOf, hrefOfJob } from "../../router";
 export const STATUS_TONE: Record<ScheduleStatus, Tone> = {
   failing: "bad",
   late: "bad",
-  skipping: "warn",
   missed: "warn",
-  waiting: "warn",
-  cancelled: "warn",
+  cancelled: "calm",
   incomplete: "bad",
   ok: "ok",
   new: "calm",

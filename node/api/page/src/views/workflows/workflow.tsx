@@ -3,6 +3,7 @@
 import type { Workflow } from "../../api/types";
 import { useResource } from "../../live/resource";
 import { Lacks } from "../../parts/lacks";
+import { ProjectLine } from "../../parts/project";
 import { Badge, ErrorMessage, Loading, Prose } from "../../parts/widgets";
 import { may } from "../../rights";
 import { hrefOf, hrefOfJob, hrefOfWorkflow, hrefOfWorkflowRun, where } from "../../router";
@@ -40,6 +41,7 @@ export function WorkflowView({ name }: { name: string }) {
         <div>
           <p class="job-title">{name}</p>
           <p class="muted">{workflow.description}</p>
+          <ProjectLine of={workflow} />
           <Links of={workflow} />
         </div>
         <p class="job-state">
