@@ -1,6 +1,7 @@
 //! What jobs need from their node beyond the worker: files, secrets, checkpoints, output, progress, and webhooks.
 //! Copies, SQL, messages and waits for files have modules of their own.
 
+pub(crate) mod artifact_directory;
 pub(crate) mod artifact_secrets;
 pub(crate) mod artifact_stores;
 pub(crate) mod artifact_transfers;

@@ -14,9 +14,10 @@ const LINE_CHARS_MAX: usize = 300;
 /// Limits the search for the failed step of a run with very many items.
 const STEPS_SEARCHED: usize = 200;
 
-/// Matches a line that only adds to the one before it: a stack frame, or the details of a database error.
+/// Matches a line that only adds to the one before it: a stack frame, the details of a database error, a list with its
+/// heading, or a shell's trace.
 static CONTINUATION: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"^(?:\s|LINE \d+:|DETAIL:|HINT:|CONTEXT:|Node\.js v|[\])}]+$)").expect("a valid pattern")
+    Regex::new(r"^(?:\s|[-+]+ |.*:$|LINE \d+:|DETAIL:|HINT:|CONTEXT:|Node\.js v|[\])}]+$)").expect("a valid pattern")
 });
 
 /// Matches a log level or an exception's name. A lowercase word is only a level if it is written like one.
@@ -135,6 +136,8 @@ mod tests {
             ("ERROR timed out, retrying\nINFO connected\n", "no such customer: 7\n", "no such customer: 7"),
             ("", "ERROR:  no table\nLINE 1: select x\n               ^\n", "ERROR:  no table"),
             ("", "java.io.IOException: closed\n\tat Load.main(Load.java:3)\n", "java.io.IOException: closed"),
+            ("", "cp: no such file\n+ echo cleaning up\n", "cp: no such file"),
+            ("", "Error: no module\nRequire stack:\n- /app/a.js\n\nNode.js v26.0.0\n", "Error: no module"),
             ("ERROR disk full\n", "a.py:1: DeprecationWarning: old\n  warn()\n", "ERROR disk full"),
         ] {
             let parts = [(false, stdout), (true, stderr)].map(|(is_stderr, text)| OutputPart {

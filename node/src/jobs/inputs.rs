@@ -6,11 +6,11 @@
 
 use crate::base::client::DispatcherClient;
 use crate::base::node::Node;
+use crate::jobs::artifact_directory;
 use crate::jobs::artifact_secrets::ArtifactSecrets;
 use crate::jobs::artifact_stores::ArtifactStores;
 use crate::jobs::checkpoints::JobCheckpoints;
 use crate::jobs::copy_tasks::{self, Side};
-use crate::jobs::node_artifacts::directory;
 use crate::jobs::secrets::Secrets;
 use crate::jobs::{file_wait, message, sql};
 use futures::FutureExt;
@@ -154,7 +154,7 @@ impl JobInputs {
             Call::RotateKey => keys.rotate().await.map(Reply::KeyRotated),
             Call::AttemptInput(job, fence) => reply_with(self.input_here(from, job, fence).await),
             Call::KeptStore(purpose) => reply_with(self.artifact_stores.answer(from, purpose, &self.versions).await),
-            Call::Artifacts(call) => directory::answer(&self.node, &self.versions, from, call).await,
+            Call::Artifacts(call) => artifact_directory::answer(&self.node, &self.versions, from, call).await,
             Call::ConnectionUsers => Ok(Reply::ConnectionUsers(copy_tasks::connection_users(&self.node.ledger.read()))),
             Call::Workers => Ok(Reply::Workers(self.client.live_workers())),
             Call::SecretsOf(job, fence) => self.secrets_of(job, fence).await.map(Reply::AttemptInput),

@@ -1,9 +1,8 @@
 //! Large artifacts that stay on the node which made them, because their run has no artifact store.
 //!
-//! The ledger only has their hashes. A step on another node [fetches](fetch) them piece by piece, and the [dispatcher](directory)
-//! says where they are and when they can go.
+//! The ledger only has their hashes. A step on another node [fetches](fetch) them piece by piece, and the
+//! [dispatcher](super::artifact_directory) says where they are and when they can go.
 
-pub(crate) mod directory;
 mod fetch;
 pub(crate) mod shelf;
 

@@ -151,6 +151,15 @@ impl Workflow {
         Some(pieces.collect::<Option<Vec<_>>>()?.concat())
     }
 
+    /// Returns whether two versions differ in more than the workflow's name.
+    #[must_use]
+    pub fn has_changed(ledger: &Ledger, old: &Version, new: &Version) -> bool {
+        // The stored text begins with the name, which can't contain a comma.
+        let after_name =
+            |version| Some(Self::stored_text(ledger, version)?.splitn(2, |byte| *byte == b',').nth(1)?.to_vec());
+        old != new && (old.workflow == new.workflow || after_name(old) != after_name(new))
+    }
+
     /// Reads the stored text of a version. It applies none of the checks for new definitions.
     ///
     /// # Errors

@@ -81,7 +81,8 @@ fn a_renamed_workflow_is_reported_until_it_is_pruned() {
 
     user.output("workflows pause draft");
     user.output("apply . --strict");
-    user.output("apply . --prune");
+    user.fails("apply . --prune", 1, "`draft`, which is paused");
+    user.output("apply . --prune --force");
     user.output("diff .");
     assert_eq!(user.output("workflows -o quiet"), "invoices");
 }

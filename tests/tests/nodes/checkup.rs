@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use std::time::{Duration, SystemTime};
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "the certificate has to exist before the cluster and its clock")]
 fn an_expired_certificate_a_token_in_use_and_a_forgotten_pause_are_reported_until_they_are_fixed() {
     let folder = tempfile::tempdir().unwrap();
     let [certificate_file, key_file] = ["cert.pem", "key.pem"].map(|name| folder.path().join(name));
@@ -51,7 +52,7 @@ fn an_expired_certificate_a_token_in_use_and_a_forgotten_pause_are_reported_unti
     use_token(&mut cluster, &admin);
     let token_file = write(&cluster, "token", admin["token"].as_str().unwrap());
     let doctor = cluster.nodes[0].relais(&["doctor", "--token-file", &token_file]);
-    assert!(String::from_utf8_lossy(&doctor.stdout).contains("a certificate of node n2 expired"), "{doctor:?}");
+    assert!(String::from_utf8_lossy(&doctor.stdout).contains("`http_tls` expired at"), "{doctor:?}");
 
     issue_for(400);
     send(&cluster, "DELETE", &format!("tokens/{}", used["id"].as_str().unwrap()), &Value::Null);

@@ -34,7 +34,7 @@ enum Outcome {
 use Outcome::{Answered, Rejected};
 
 /// Each call, with its sample. The samples name the voter and jobs that aren't the worker's.
-const CALLS: [(&str, Outcome); 34] = [
+const CALLS: [(&str, Outcome); 36] = [
     ("Propose", Rejected),
     ("ReadIndex", Answered),
     ("TokenLookup", Answered),
@@ -69,6 +69,8 @@ const CALLS: [(&str, Outcome); 34] = [
     ("SecretsOf", Rejected),
     ("StoreOutput", Rejected),
     ("KeptStore", Answered),
+    ("Artifacts", Answered),
+    ("Checkup", Rejected),
 ];
 
 const CONTROLS: [(&str, Outcome); 10] = [

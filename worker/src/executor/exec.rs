@@ -25,13 +25,13 @@ mod results;
 mod status;
 mod users;
 
-pub use artifacts::{Artifacts, hash_of};
+pub use artifacts::{Artifacts, Location, hash_of};
 pub use container::{ContainerSettings, Containers};
 pub use files::clear_work_folder;
 pub use full_disk::DiskSpace;
 pub use health::{HealthyInstance, HealthyInstances};
 pub use isolation::{NotIsolated, check_isolation};
-pub use job_files::{FetchError, FileStore, Location};
+pub use job_files::{FetchError, FileStore};
 pub use users::{JobUsers, UserError};
 
 use super::wait_for_timeout;

@@ -136,6 +136,9 @@ pub(crate) async fn apply(api: &Api, request: &Request) -> HandlerResult {
     let ownership = Ownership { caller: &request.caller, project: body.project.as_deref(), declared };
     let texts = ownership.with_default_queue(&body.documents)?;
     let mut documents = documents::read_all(texts.iter().map(AsRef::as_ref), &mut problems);
+    if let Some(project) = body.project.as_deref().filter(|_| prunes) {
+        renames::undo_for_earlier_commit(&api.backend.ledger(), project, &mut documents);
+    }
     let mut named = BTreeSet::new();
     for document in &mut documents {
         problems.extend(

@@ -76,7 +76,7 @@ async fn a_secret_names_its_users_and_they_say_when_they_lack_it() {
 async fn pruning_names_the_users_outside_of_the_project() {
     let server = TestServer::current(0);
     let inbox = json!({"connection": "inbox", "type": "file", "path": "/srv"});
-    server.send_json("POST", "/v1/apply", &json!({"project": "p", "documents": [inbox]})).await;
+    server.send_json("POST", "/v1/apply", &json!({"project": "p", "documents": [inbox, {"queue": "q"}]})).await;
     let on = json!({"files": {"connection": "inbox", "path": "new/"}});
     let watcher = json!({"params": {"file": {"type": "string"}}, "on": on, "steps": {"a": {"run": "true"}}});
     put(&server, "workflows/watcher", watcher).await;

@@ -13,7 +13,6 @@ mod ignored;
 pub(crate) mod import;
 pub(crate) mod init;
 mod kinds;
-pub(crate) mod last_deploy;
 mod leftovers;
 mod mistake;
 mod numbers;

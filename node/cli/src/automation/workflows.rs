@@ -13,7 +13,7 @@ mod run_filter;
 mod source;
 mod trial;
 
-use crate::automation::project::last_deploy;
+use crate::automation::last_deploy;
 use crate::shared::args::ClientOptions;
 use crate::shared::failure::Failure;
 use crate::shared::output::humanize::{joined_or, or_dash, relative_time, time_in, times_in};

@@ -237,15 +237,19 @@ fn a_load_must_not_replace_the_rows_that_another_has_staged() {
 }
 
 #[test]
-fn files_that_would_be_doubled_or_moved_away_are_reported() {
+fn files_that_would_be_doubled_are_reported() {
     let mut steps = staging("select 1", &json!({"name": "a", "commit": "run"}), "call merge()");
     steps["pull"]["copy"]["to"] = json!({"connection": "lake", "path": "${{ run.date }}/", "format": "csv"});
     warns(&steps, "end up in two directories");
+}
 
+/// The move takes only the files that the load has read.
+#[test]
+fn a_load_may_be_followed_by_a_move_of_its_directory() {
     let from = json!({"connection": "lake", "path": "in/", "format": "csv", "modified": {"since": "last_success"}});
     let archive = json!({"from": {"connection": "lake", "path": "in/"}, "to": {"path": "/done/"}, "mode": "move"});
     let load = json!({"from": from, "to": {"connection": "dwh", "table": "t"}});
-    rejects(&json!({"load": {"copy": load}, "archive": {"needs": ["load"], "copy": archive}}), "move the files first");
+    warns(&json!({"load": {"copy": load}, "archive": {"needs": ["load"], "copy": archive}}), "");
 }
 
 #[test]

@@ -95,7 +95,7 @@ fn payloads_of_copies() -> Vec<Value> {
         json!({"from": {"connection": NAME, "path": "3.10", "format": {"type": "xlsx", "sheet": "1.10"}},
             "to": {"connection": DATABASE, "table": "1.10"}}),
         json!({"from": {"connection": NAME, "path": "3.10", "format": {"type": "json", "path": "1.10", "ignore_unknown": true}},
-            "to": {"connection": DATABASE, "table": "1.10", "add_columns": {"a": "1.10", "b": 2, "c": {"from": "file_name"}}}}),
+            "to": {"connection": DATABASE, "table": "1.10", "add_columns": {"a": "1.10", "b": "007", "c": {"from": "file_name"}}}}),
         json!({"from": {"connection": DATABASE, "table": "2024"},
             "to": {"connection": DATABASE, "table": "2025", "replace": true}}),
         json!({"from": {"connection": DATABASE, "table": "2024"},

@@ -43,14 +43,15 @@ fn active_and_waiting_runs_history_alerts_pause_and_links_are_carried_over() {
     let order = |cluster: &Cluster, workflow: &str, order: &str| {
         id_of(&send(cluster, "POST", &format!("workflows/{workflow}:run"), &json!({"params": {"order": order}})))
     };
-    ended(&cluster, &order(&cluster, "ship", "bad"));
+    let failed = order(&cluster, "ship", "bad");
+    ended(&cluster, &failed);
     let [active, waiting] = ["a", "b"].map(|name| order(&cluster, "ship", name));
     await_step(&cluster, &active, "pack", "running");
     relais(&cluster, 0, &["workflows", "pause", "ship"]);
 
     let mut unlinked = ship.clone();
     unlinked["workflow"] = "deliver".into();
-    let refusal = deploy(&cluster, 1, &[unlinked], &[]);
+    let refusal = deploy(&cluster, 1, std::slice::from_ref(&unlinked), &[]);
     for words in ["is paused", "has unfinished runs", "is used by the workflow `bill`", "renamed_from: ship"] {
         assert!(refusal.contains(words), "{refusal}");
     }
@@ -78,7 +79,10 @@ fn active_and_waiting_runs_history_alerts_pause_and_links_are_carried_over() {
     assert_eq!(alerts["alerts"][0]["params"], "order=bad");
 
     assert!(relais(&cluster, 1, &["workflows", "delete", "ship"]).contains("renamed to `deliver`"));
-    assert!(deploy(&cluster, 2, &[ship], &["--force"]).contains("renamed to `deliver`"));
+    assert!(deploy(&cluster, 2, &[ship.clone(), unlinked], &[]).contains("renamed to `deliver`"));
+    relais(&cluster, 0, &["retry", &failed]);
+    assert!(deploy(&cluster, 0, &[ship], &["--strict"]).contains("renamed from deliver"));
+    assert_eq!(runs_of(&cluster, "ship").len(), 5);
 }
 
 #[test]
@@ -86,7 +90,7 @@ fn cursors_and_seen_files_are_carried_over() {
     let cluster = one_node();
     let deliver = |name: &str| {
         let file = File::open(write(&cluster, &format!("share/in/{name}"), name)).unwrap();
-        file.set_modified(SystemTime::now() - Duration::from_hours(1)).unwrap();
+        file.set_modified(SystemTime::UNIX_EPOCH + Duration::from_hours(24 * 365 * 50)).unwrap();
     };
     deliver("first");
     send(&cluster, "PUT", "connections/share", &json!({"type": "file", "path": cluster.folder().join("share")}));
@@ -134,4 +138,19 @@ fn cursors_and_seen_files_are_carried_over() {
     assert_eq!(get(&cluster, "jobs?schedule=sync-2")["jobs"].as_array().unwrap().len(), 2);
     assert_eq!(get(&cluster, "cursors?workflow=pull-2")["cursors"][0]["workflow"], "pull-2");
     await_alerts(&cluster, 0);
+}
+
+#[test]
+fn idempotency_keys_survive_a_rename_and_a_trial_before_it_uses_the_old_name() {
+    let cluster = one_node();
+    let ship = json!({"workflow": "ship", "steps": {"a": {"run": "true"}}});
+    deploy(&cluster, 0, std::slice::from_ref(&ship), &[]);
+    let start = |name: &str| relais(&cluster, 0, &["run", name, "--key", "order-7", "-o", "quiet"]);
+    let first = start("ship");
+
+    let deliver = renamed(&ship, "workflow", "deliver");
+    let trial = send(&cluster, "POST", "runs", &json!({"definition": deliver}));
+    assert_eq!(trial["workflow"], "ship");
+    deploy(&cluster, 0, &[deliver], &[]);
+    assert!(start("deliver").contains(first.trim()));
 }

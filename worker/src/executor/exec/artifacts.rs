@@ -1,7 +1,6 @@
 //! The files that a step of a workflow keeps: reads them from its private folder after its command has ended.
 
 use super::files::AttemptFiles;
-use super::job_files::Location;
 use super::reach::path_of;
 use crate::mask::Mask;
 use crate::mask::search::Search;
@@ -22,6 +21,15 @@ pub type Artifacts = Vec<(JobFile, Bytes)>;
 
 /// The file in which a step with `run` may have its script.
 const SCRIPT: &str = ".relais-script";
+
+/// Where the large files of a run are stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Location {
+    /// In the connection that `keep_in` names.
+    Store,
+    /// On the node that made them.
+    Node,
+}
 
 /// All that a step keeps.
 #[derive(Default)]

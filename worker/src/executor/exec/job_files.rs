@@ -6,7 +6,7 @@ mod sets;
 pub(super) use cache::FileCache;
 pub(super) use sets::Target;
 
-use super::artifacts::Artifacts;
+use super::artifacts::{Artifacts, Location};
 use aws_lc_rs::digest::{Context, SHA256};
 use futures::future::BoxFuture;
 use relais_formats::LargeFile;
@@ -68,15 +68,6 @@ pub trait FileStore: Send + Sync {
     ) -> BoxFuture<'static, Result<(), FetchError>> {
         Box::pin(async { Err(FetchError::Failed("this node has no artifact store".to_owned())) })
     }
-}
-
-/// Where the large files of a run are stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Location {
-    /// In the connection that `keep_in` names.
-    Store,
-    /// On the node that made them.
-    Node,
 }
 
 /// Why large files could not be fetched.

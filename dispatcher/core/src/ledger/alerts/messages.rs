@@ -47,7 +47,10 @@ impl Ledger {
         }
 
         // The count of a flood and the news come first, since a message may not name all.
-        due.sort_by_key(|state| (state.work.kind != WorkKind::Others, !state.told.is_news));
+        due.sort_by_key(|state| {
+            let is_over = state.batch.is_some() && !state.is_open();
+            (state.work.kind != WorkKind::Others, is_over, !state.told.is_news)
+        });
         let mut sent = 0;
         for event in [AlertEvent::Failed, AlertEvent::Late, AlertEvent::Waiting] {
             sent += u64::from(self.tell_trouble(name, event, &mut due, &mut pace));
@@ -60,6 +63,9 @@ impl Ledger {
         let id = DocumentKind::AlertPace.named(name);
         if sent > 0 {
             timing::count_messages(&mut pace, sent, now);
+            if due.iter().any(|state| state.batch.is_some()) {
+                pace.recent = pace.recent.min(timing::BATCH_PAUSES);
+            }
             self.change_document(DocumentChange::put(id, to_text(&pace), None));
         } else if self.alerts.groups.get(name).is_some_and(|group| group.size == 0) {
             self.remove_document(&id);

@@ -8,6 +8,9 @@ pub(super) const DAY_MS: u64 = 24 * HOUR_MS;
 
 /// The pauses after the first, second and later messages of a group, in seconds.
 const PAUSES_S: [u64; 9] = [1, 2, 4, 8, 15, 30, 60, 120, 300];
+/// Where different definitions share a group, its pause grows only to the sixth of these, so that one incident doesn't hold up
+/// the news of the next.
+pub(super) const BATCH_PAUSES: u64 = 6;
 /// For each such quiet time after its pause, a group forgets one recent message.
 const CALMING_MS: u64 = 30_000;
 /// The pauses before the first, second and later counts of work that keeps failing.

@@ -89,7 +89,7 @@ impl Ledger {
 
     fn why_without_success(&self, row: &ScheduleRow, log: &FiringLog, now: UnixMs) -> Option<String> {
         let due = first_open_time(log)?;
-        // Runs that queue up behind each other are slow, but each success shows that the work goes on.
+        // Runs that queue up behind each other are slow, but each success shows that they make progress.
         let since = due.max(log.health().succeeded_at.unwrap_or_default());
         if now.since(since) < HOUR_MS || row.paused || self.late_ms_of(&row.schedule).is_some() {
             return None;

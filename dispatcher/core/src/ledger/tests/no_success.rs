@@ -126,4 +126,13 @@ fn schedules_that_fail_together_share_their_messages() {
 
     let count = |message: &AlertMessage| message.contents.named.len() as u64 + message.contents.more;
     assert_eq!(Vec::from_iter(messages.iter().map(count)), [1, 29]);
+
+    for number in 0..10 {
+        let lone = name(&format!("lone-{number}"));
+        fixture.apply(set(lone.as_str(), "0 0 1 1 *", Overlap::Allow));
+        let job = JobId(number + 1);
+        fixture.apply(Record::ScheduleTriggered { name: lone, job, by: String::new(), fields: Default::default() });
+        fixture.end(job.0, AttemptOutcome::Failed);
+        assert!(fixture.after(30_000).iter().any(|summary| summary.contains(&format!("lone-{number}"))));
+    }
 }

@@ -7,9 +7,31 @@ use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Caller;
 use crate::resources::workflows::links;
 use crate::{Api, queue_access};
+use relais_core::ledger::Ledger;
 use relais_protocol::feature::Feature;
 use relais_protocol::schedules::schedule::ScheduleName;
 use relais_spec::project::RENAMED_FROM;
+use std::collections::BTreeSet;
+
+/// Treats a former name as a rename back if the project is pruned and no longer has the new name. That is what the commit from
+/// before a rename looks like.
+pub(super) fn undo_for_earlier_commit(ledger: &Ledger, project: &str, documents: &mut [Document<'_>]) {
+    let mut used: BTreeSet<String> = BTreeSet::new();
+    for document in documents.iter().filter(|document| document.kind >= Kind::Schedule) {
+        used.insert(document.name.clone());
+        used.extend(document.renamed_from.as_ref().map(ToString::to_string));
+    }
+
+    for document in documents.iter_mut().filter(|document| matches!(document.kind, Kind::Schedule | Kind::Workflow)) {
+        let Some((row, _)) = ScheduleName::parse(&document.name).ok().and_then(|name| ledger.schedule(&name)) else {
+            continue;
+        };
+        let is_own = row.schedule.fields.project().is_some_and(|owner| owner == project);
+        if is_own && used.insert(row.schedule.name.to_string()) {
+            document.renamed_from = Some(row.schedule.name.clone());
+        }
+    }
+}
 
 /// Replaces `renamed_from` with the name under which the definition is stored. Removes it if there is nothing to rename, so
 /// that the line can stay in a file that goes to several clusters.

@@ -65,7 +65,8 @@ impl ChildRounds {
                 .backend
                 .ledger()
                 .workflow(&own.workflow)
-                .is_some_and(|stored| stored.definition().version() != Some(own))
+                .and_then(|stored| stored.definition().version())
+                .is_some_and(|stored| relais_workflow::Workflow::has_changed(&api.backend.ledger(), own, stored))
         {
             push_once(&mut self.outdated, own.workflow.clone());
         }

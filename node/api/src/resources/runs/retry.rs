@@ -126,8 +126,10 @@ impl NextRound {
     }
 
     fn newer_version(&self, api: &Api, request: &Request) -> Option<String> {
-        let stored_version = self.visible_workflow(api, request).and_then(|stored| version_of(&stored.job));
-        stored_version.filter(|stored| *stored != self.version)
+        let stored = self.visible_workflow(api, request)?;
+        let (own, newest) = (self.run.role().workflow_run()?.version, stored.definition().version()?);
+        let has_changed = relais_workflow::Workflow::has_changed(&api.backend.ledger(), own, newest);
+        Some(newest.name()).filter(|newest| has_changed && *newest != self.version)
     }
 
     /// Rejects a retry that would run the old definition after a fix, unless the request says that it should.

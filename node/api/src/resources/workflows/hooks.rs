@@ -115,7 +115,7 @@ pub(crate) async fn call(api: &Api, request: &Request) -> HandlerResult {
 
     let params = hook.params(&body, &headers).map_err(|why| Problem::invalid_field("", why))?;
     let by = format!("hook/{}", row.schedule.name);
-    let key = format!("{by}/{}", signed.id);
+    let key = format!("hook/{}/{}", row.first_name(), signed.id);
     let start = trigger(api, request, &workflow, RunBody::of(params), by, Some(key));
     match premises::with(vec![same_secret], start).await? {
         (Outcome::Submitted { id, deduplicated, .. }, _) => {

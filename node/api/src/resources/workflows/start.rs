@@ -32,6 +32,7 @@ pub(crate) struct RunBody {
 
 /// Returns the fields of a run with these values, and the hash of the request.
 pub(super) fn fields(
+    api: &Api,
     workflow: &Workflow,
     given: Values,
     time: Option<&str>,
@@ -39,7 +40,7 @@ pub(super) fn fields(
     let given = given.map_or_else(|| Json::map::<&str>([]), |given| given.0);
     let values = params::resolve(&workflow.params, &given).map_err(Problem::invalid_fields)?;
     let time = time.map(UnixMs::parse_rfc3339).transpose().map_err(|why| Problem::invalid_field("/time", why))?;
-    let request = format!("{} {time:?} {given}", workflow.name);
+    let request = format!("{} {time:?} {given}", api.backend.ledger().first_name(&workflow.name));
     let hash = relais_spec::job::hash(request.as_bytes()).0.first_chunk().copied().unwrap_or_default();
 
     let fields = Fields::of(field::Params(values.to_string())).with_optional(time.map(field::Time));
@@ -55,7 +56,7 @@ pub(super) async fn trigger(
     by: String,
     key: Option<String>,
 ) -> Result<(Outcome, relais_protocol::ids::Index), Problem> {
-    let (fields, hash) = fields(workflow, body.params, body.time.as_deref())?;
+    let (fields, hash) = fields(api, workflow, body.params, body.time.as_deref())?;
     let fields = fields.with_optional(key.map(|key| field::Key((key, hash))));
     let name = ScheduleName::parse(&workflow.name).map_err(|why| Problem::new(ProblemKind::Conflict, why))?;
     let job = request.job_id(api);

@@ -135,9 +135,9 @@ impl TryBody {
         let mut all: Vec<ValidWorkflow> = Vec::new();
         for (at, text) in std::iter::once(&self.definition).chain(self.children.iter().flatten()).enumerate() {
             let text = request.caller.with_default_queue(text.get().as_bytes(), default_queue::in_workflow);
-            let (text, renamed_from) = without_former_name(&text);
-            let deploy = super::Deploy { renamed_from: renamed_from.as_deref(), pruned: &[] };
-            let checked = check(api, &request.caller, &text, None, &Planned::new(), deploy);
+            let text =
+                with_stored_name(api, &text, at > 0).map_err(|problem| problem.with_pointer_prefix(&pointer_of(at)))?;
+            let checked = check(api, &request.caller, &text, None, &Planned::new(), super::Deploy::default());
             let workflow = checked.map_err(|problem| problem.with_pointer_prefix(&pointer_of(at)))?;
             if all.iter().any(|other| other.definition.name == workflow.definition.name) {
                 return Err(Problem::invalid_field(
@@ -253,7 +253,7 @@ impl TryBody {
             queues.extend(run.spec.queues().map(str::to_owned));
         }
 
-        let (fields, of_values) = start::fields(new, Some(Object(given)), self.time.as_deref())?;
+        let (fields, of_values) = start::fields(api, new, Some(Object(given)), self.time.as_deref())?;
         spec.set_tried(&fields, time);
         spec.add_queues(queues.iter().filter_map(|queue| QueuePattern::parse(queue).ok()));
         let body_hash = of_values ^ self.hash(&workflows);
@@ -304,11 +304,18 @@ pub(crate) async fn preview(api: &Api, request: &Request) -> HandlerResult {
     Response::json(&TrialPreview { steps, cursors, warnings: plan.warnings })
 }
 
-/// A file may have `renamed_from`, which only `apply` acts on.
-fn without_former_name(text: &[u8]) -> (Vec<u8>, Option<String>) {
+/// Until a rename is applied, a trial uses the old name. Otherwise it would miss the workflow's cursors, and copy old rows again.
+fn with_stored_name(api: &Api, text: &[u8], is_child: bool) -> Result<Vec<u8>, Problem> {
     let mut fields = str::from_utf8(text).ok().and_then(members::of).unwrap_or_default();
-    match fields.remove(RENAMED_FROM) {
-        Some(name) => (members::write(&fields).into_bytes(), serde_json::from_str(name).ok()),
-        None => (text.to_vec(), None),
+    let Some(former_json) = fields.remove(RENAMED_FROM) else { return Ok(text.to_vec()) };
+
+    let former: String = serde_json::from_str(former_json).unwrap_or_default();
+    if api.backend.ledger().workflow(&former).is_some_and(|stored| stored.name.as_str() == former) {
+        if is_child {
+            let detail = "a trial can't call a workflow whose rename is pending; apply the rename first";
+            return Err(Problem::of_field(ProblemKind::Conflict, format!("/{RENAMED_FROM}"), detail));
+        }
+        fields.insert("workflow".to_owned(), former_json);
     }
+    Ok(members::write(&fields).into_bytes())
 }

@@ -127,7 +127,7 @@ async fn a_project_has_the_name_of_no_other_teams_project() {
     done(&server, "shop", "POST apply", project("shop")).await;
 
     refused(&server, "POST apply", project("etl-a"), "choose another name").await;
-    assert!(ask(&server, "both", "POST apply", project("etl-a")).await.text.contains("delete the entire project"));
+    assert!(ask(&server, "both", "POST apply", project("etl-a")).await.text.contains("replace the entire project"));
     done(&server, "shop", "GET schedules/shop", Value::Null).await;
 }
 

@@ -3,7 +3,8 @@
 use super::documents::{self, Documents, PROJECT_FILE, Project};
 use super::file_changes::FileChanges;
 use super::sent::Lookalike;
-use super::{changes, cluster, last_deploy, leftovers};
+use super::{changes, cluster, leftovers};
+use crate::automation::last_deploy;
 use crate::automation::services::Waiter;
 use crate::shared::args::ClientOptions;
 use crate::shared::failure::Failure;

@@ -1,6 +1,6 @@
 //! Prints services and their instances.
 
-use crate::automation::project::last_deploy;
+use crate::automation::last_deploy;
 use crate::shared::definitions::lacking;
 use crate::shared::failure::{Failure, one_line};
 use crate::shared::output::humanize::{joined_or, relative_time};

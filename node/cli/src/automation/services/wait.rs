@@ -45,6 +45,9 @@ impl Waiter {
 
     /// Waits only for the deploy that the change begins. A stopped service isn't deployed until somebody starts it.
     pub(crate) fn for_deploy(self) -> Option<Self> {
+        if self.was_stopped {
+            tell!("relais: the service `{}` is stopped, so it won't be deployed until you start it", self.name);
+        }
         (!self.was_stopped).then_some(Self { ends_with_deploy: true, ..self })
     }
 
