@@ -153,9 +153,13 @@ pub(crate) async fn input(
         }
         Payload::Scan(scan) => {
             let watch = job.role().watch().cloned();
-            let seen = watch.as_ref().map(|watch| scans::seen(&node.ledger.read(), watch, &scan)).unwrap_or_default();
+            let lists = watch.as_ref().map(|watch| {
+                let ledger = node.ledger.read();
+                (scans::seen(&ledger, watch, &scan), scans::recently_filed(&ledger, watch, &scan))
+            });
+            let (seen, filed) = lists.unwrap_or_default();
             let store = TestTask { connection: connections.remove(&scan.connection).unwrap_or_default(), secrets };
-            Task::Scan(ScanTask { payload: job.spec.payload.clone(), store, seen, watch })
+            Task::Scan(ScanTask { payload: job.spec.payload.clone(), store, seen, filed, watch })
         }
         Payload::Copy(spec) => {
             if limits.memory_bytes == 0 {

@@ -14,6 +14,7 @@ use relais_protocol::feature::Feature;
 use relais_protocol::fields::{Fields, Owner, field};
 use relais_protocol::ids::JobId;
 use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::state::JobState;
 use relais_protocol::record::{Outcome, Record, Refusal, Submit};
 use relais_protocol::schedules::schedule::{Schedule, ScheduleName};
 use relais_protocol::time::UnixMs;
@@ -28,6 +29,8 @@ use std::time::Duration;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A scan that no node has begun in so many ms fails, so that somebody hears of it.
 const START_MS_MAX: u64 = 1_800_000;
+/// A generous estimate of how long a scan runs, in ms.
+const SCAN_MS_MAX: u64 = 3_600_000;
 /// How the names of the lists of taken files begin.
 const LIST_PREFIX: &str = "files_";
 
@@ -177,6 +180,29 @@ pub(crate) fn may_start(job: &Job, record: &Record) -> bool {
 
 fn is_filed(ledger: &Ledger, run: JobId) -> bool {
     ledger.job(run).is_some_and(|run| relais_workflow::has_filed(ledger, &run))
+}
+
+/// Returns the hashes of the files that runs have moved away since the last successful scan. The list forgets them, so a file
+/// that is put back starts a new run. Being absent isn't enough for that, because a share may only be unmounted.
+pub(crate) fn recently_filed(ledger: &Ledger, watch: &Watch, scan: &ScanSpec) -> Vec<String> {
+    let Some((list, _)) = ledger.document(&seen_id(watch, scan)) else { return Vec::new() };
+    let mut schedules = ledger.schedules().map(|(row, _)| &row.schedule);
+    let Some(schedule) = schedules.find(|schedule| schedule.definition().watch() == Some(watch)) else {
+        return Vec::new();
+    };
+
+    // After a failed scan, the last successful one has been deleted. It began shortly before the list was written, or later.
+    let last_success = ledger.scans(schedule).find(|scan| scan.state == JobState::Succeeded);
+    let since = last_success.map_or(UnixMs(list.updated_at.0.saturating_sub(SCAN_MS_MAX)), |scan| scan.created_at);
+
+    let recent =
+        ledger.runs(None).filter(|(_, run)| run.finished_at >= Some(since) && run.workflow == schedule.name.as_str());
+    let filed = recent.filter_map(|(id, _)| ledger.job(id)).filter(|run| relais_workflow::has_filed(ledger, run));
+    let hash_of = |run: Job| {
+        let mut parts = run.spec.options().idempotency_key.as_ref()?.split('/');
+        parts.next().filter(|name| *name == list.id.name).and(parts.next()).map(str::to_owned)
+    };
+    filed.filter_map(hash_of).collect()
 }
 
 /// Starts the runs for what a scan has found, and adds their files to the list `seen`.

@@ -178,6 +178,9 @@ pub struct ScanTask {
     pub store: TestTask,
     /// The list of the files that were taken. The engine writes it to the file [`SEEN_VARIABLE`] again, without the new files.
     pub seen: String,
+    /// The hashes to drop from that list, because their runs have moved the files away.
+    #[serde(default)]
+    pub filed: Vec<String>,
     /// The workflow that gets the files.
     pub watch: Option<Watch>,
 }

@@ -52,7 +52,11 @@ fn each_sick_schedule_gives_one_alert_and_one_recovery_through_three_failovers()
         &json!({"type": "webhook", "url": receiver.url("/hook"), "secret": {"secret": "key"}}),
     );
     put(&cluster, "channels/mail", &mail.channel());
-    put(&cluster, "queues/default", &json!({"alert": {"to": ["slack", "teams", "hook", "mail"], "late": "1h"}}));
+    // Schedules that share a queue also share messages, depending on the timing.
+    for queue in ["default", "hanging", "missed"] {
+        let alert = json!({"to": ["slack", "teams", "hook", "mail"], "late": "1h"});
+        put(&cluster, &format!("queues/{queue}"), &json!({"alert": alert}));
+    }
 
     let (repaired, gate) = (cluster.folder().join("repaired"), cluster.gate("hangs"));
     let schedule = |payload: Value| json!({"every": "1s", "overlap": "forbid", "job": {"kind": "exec", "payload": payload, "retry": {"max_lost": 100}}});
@@ -66,6 +70,7 @@ fn each_sick_schedule_gives_one_alert_and_one_recovery_through_three_failovers()
     );
     let mut hanging = schedule(gate.payload("true"));
     hanging["alert"] = json!({"late": "2s"});
+    hanging["job"]["queue"] = json!("hanging");
     put(&cluster, "schedules/hanging", &hanging);
     cluster.fail_over();
     await_open_alerts(&cluster, 2);
@@ -77,7 +82,8 @@ fn each_sick_schedule_gives_one_alert_and_one_recovery_through_three_failovers()
     put(
         &cluster,
         "schedules/missed",
-        &json!({"cron": cron, "start_deadline": "2s", "alert": {"late": "1s"}, "job": {"kind": "noop", "payload": {}}}),
+        &json!({"cron": cron, "start_deadline": "2s", "alert": {"late": "1s"},
+            "job": {"kind": "noop", "queue": "missed", "payload": {}}}),
     );
     cluster.nodes.iter_mut().for_each(|node| node.kill());
     cluster.until("the missed time to pass", |cluster| (cluster.now() > missed_at.plus(2_500)).then_some(()));

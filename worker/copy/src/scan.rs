@@ -63,8 +63,9 @@ impl Visitor for Scan<'_> {
 }
 
 impl<'a> Scan<'a> {
-    async fn of(source: &dyn Source, spec: &'a ScanSpec, seen: &str) -> Result<Self> {
-        let (folder, seen) = (as_folder(&spec.path), Seen::read(seen, UnixMs(0), host::now())?);
+    async fn of(source: &dyn Source, spec: &'a ScanSpec, task: &ScanTask) -> Result<Self> {
+        let (folder, mut seen) = (as_folder(&spec.path), Seen::read(&task.seen, UnixMs(0), host::now())?);
+        task.filed.iter().filter_map(|hash| u64::from_str_radix(hash, 16).ok()).for_each(|hash| seen.forget(hash));
         let mut scan = Self {
             spec,
             folder: folder.clone(),
@@ -84,11 +85,11 @@ pub(crate) async fn run(task: ScanTask) -> Result<()> {
     let Payload::Scan(spec) = Payload::parse(&task.payload)? else { unreachable!("the node has read it as a scan") };
     let connection = Connection::parse(&task.store.connection)?;
     ScanSpec::check_connection(&connection)?;
-    let source = ends::open_to_list(&connection, task.store.secrets).await?;
-    let mut scan = Scan::of(&*source, &spec, &task.seen).await?;
+    let source = ends::open_to_list(&connection, task.store.secrets.clone()).await?;
+    let mut scan = Scan::of(&*source, &spec, &task).await?;
     if scan.needs_second_look {
         tokio::time::sleep(Duration::from_millis(spec.quiet_ms)).await;
-        let later = Scan::of(&*source, &spec, &task.seen).await?;
+        let later = Scan::of(&*source, &spec, &task).await?;
         scan.new.retain(|version, _| later.new.contains_key(version));
     }
     let (mut result, mut bytes) = (ScanResult { files: Vec::new(), has_more: scan.has_more }, 0);

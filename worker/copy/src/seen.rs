@@ -161,6 +161,10 @@ impl Seen {
         }
     }
 
+    pub(crate) fn forget(&mut self, hash: u64) {
+        self.earlier.remove(&hash);
+    }
+
     /// Returns whether there are more files than it can remember.
     pub(crate) fn is_full(&self) -> bool {
         self.dropped.is_some()

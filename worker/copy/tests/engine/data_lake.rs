@@ -52,7 +52,7 @@ fn look(end: &End, action: &str, mut fields: Value) -> Ended {
     let store = TestTask { connection: end.connection.clone(), secrets: end.secrets.clone() };
     let task = match action {
         "wait" => Task::Wait(WaitTask { payload, store, began_at: now(), waited_ms: Some(0) }),
-        "scan" => Task::Scan(ScanTask { payload, store, seen: String::new(), watch: None }),
+        "scan" => Task::Scan(ScanTask { payload, store, seen: String::new(), filed: Vec::new(), watch: None }),
         _ => Task::Files(FilesTask { payload, store, submitted_at: now(), readings: Default::default() }),
     };
     Running::start(&task, &Folder::new()).wait()

@@ -228,9 +228,10 @@ fn a_failed_file_that_is_moved_back_gets_a_new_run() {
     intake.set_open(false);
     intake.deliver("a.csv", "id\n1\n");
     intake.await_runs(1);
-    // Another delivery shows that a scan has seen the inbox without the file.
-    intake.deliver("b.csv", "id\n2\n");
-    intake.await_runs(2);
+
+    // The file returns at once, so a scan may never see the inbox without it.
+    std::fs::rename(intake.share.join("failed/a.csv"), intake.share.join("in/a.csv")).unwrap();
+    assert_eq!(intake.await_runs(2)["state"], "failed");
 
     intake.set_open(true);
     std::fs::rename(intake.share.join("failed/a.csv"), intake.share.join("in/a.csv")).unwrap();

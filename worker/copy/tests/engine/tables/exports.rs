@@ -17,6 +17,14 @@ fn fill(database: &Database) {
     ));
 }
 
+/// Lists a folder without the one marker that says which export owns it.
+fn without_marker(folder: &Folder) -> Vec<String> {
+    let (markers, others): (Vec<_>, _) =
+        folder.names().into_iter().partition(|name| name.starts_with(".relais-export-"));
+    assert_eq!(markers.len(), 1, "{markers:?}");
+    others
+}
+
 #[test]
 #[ignore = "needs PostgreSQL, MariaDB and sqlite3"]
 fn parts_have_each_row_once_and_replace_the_parts_of_the_run_before() {
@@ -30,12 +38,12 @@ fn parts_have_each_row_once_and_replace_the_parts_of_the_run_before() {
             let ended = copy.set("from.split.column", column).set("from.split.parts", parts).run().ok();
             assert_eq!(ids(&folder), Vec::from_iter(1..=20), "{column}");
             let is_split = database.end.kind() == "postgres" || (accepts_snapshots && database.end.kind() != "sqlite");
-            assert_eq!(folder.names().len(), 1 + if is_split { parts } else { 1 }, "{column}");
+            assert_eq!(without_marker(&folder).len(), 1 + if is_split { parts } else { 1 }, "{column}");
             assert_eq!([&ended.result["rows"], &ended.progress["rows"]], [20, 20]);
         }
         database.sql("DELETE FROM t");
         database.export("t", &folder.end()).set("to.format", "csv").set("from.split.column", "id").run().ok();
-        assert_eq!(folder.names(), ["part-00-00000.csv", "part-list.csv"]);
+        assert_eq!(without_marker(&folder), ["part-00-00000.csv", "part-list.csv"]);
         assert_eq!(folder.read("part-00-00000.csv"), "id,price,day,seen\n");
     }
 }
@@ -77,7 +85,7 @@ fn an_incremental_export_adds_each_new_row_once() {
                 copy.run().ok().result
             };
             let idle = after(&export().run().ok().result);
-            assert_eq!((idle["rows"].as_u64(), folder.names().len()), (Some(0), 1));
+            assert_eq!((idle["rows"].as_u64(), without_marker(&folder).len()), (Some(0), 1));
             // The result of the first of these two runs is lost.
             let results = [21, 22].map(|id| {
                 database.sql(&format!("INSERT INTO t (id, seen) VALUES ({id}, '2020-01-19 10:00:00.5{id}')"));
@@ -130,7 +138,7 @@ fn a_lost_export_is_not_loaded_and_its_next_attempt_cleans_up() {
     database.load(&folder.end(), "t").set("from.format", "csv").run().fails(1, "hasn't finished");
     database.sql("DELETE FROM t WHERE id <> 2");
     copy.run().ok();
-    assert_eq!((ids(&folder), folder.names().len()), (vec![2], 1));
+    assert_eq!((ids(&folder), without_marker(&folder).len()), (vec![2], 1));
 }
 
 #[test]
