@@ -81,7 +81,7 @@ install_real_parts() {
     install_from_conda mdbook mdbook
     install_other_python python-old 3.10 pytest django django-tasks pydantic 'sentry-sdk<3' opentelemetry-sdk \
         'celery==5.4.*'
-    install_other_python python-new 3.13 pytest 'django>=6' django-stubs mypy pydantic 'psycopg[binary]' \
+    install_other_python python-new 3.13 pytest 'django>=6' django-stubs mypy pydantic 'psycopg[binary]' sqlalchemy \
         'sentry-sdk>=3' opentelemetry-sdk opentelemetry-exporter-otlp-proto-http 'celery==5.7.*'
     worker/copy/tests/install-servers "$cache/servers"
 }

@@ -19,6 +19,7 @@ pub(crate) mod inputs;
 pub(crate) mod instances;
 pub(crate) mod message;
 pub(crate) mod node_artifacts;
+pub(crate) mod outboxes;
 pub(crate) mod output;
 pub(crate) mod progress;
 pub(crate) mod scans;

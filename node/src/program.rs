@@ -62,6 +62,7 @@ impl Program {
         match first.as_deref().and_then(|argument| argument.to_str()) {
             Some("__spawner") => relais_worker::spawner::main(crate::run::death_notice::announce),
             Some(crate::jobs::copy_tasks::ENGINE_COMMAND) => relais_copy::main(),
+            Some(crate::jobs::outboxes::engines::COMMAND) => relais_copy::serve_outbox(),
             Some(crate::operations::drill::RESTART_COMMAND) => crate::operations::drill::restart_main(),
             Some(crate::operations::drill::RESUME_COMMAND) => crate::operations::drill::resume_main(),
             _ => relais_cli::main(|config| crate::run::run(config, &self.handlers), relais_api::check_documents),

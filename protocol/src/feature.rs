@@ -125,6 +125,11 @@ pub enum Feature {
     /// Schedules without a success, expiring credentials and stuck queues have alerts. The definitions of a queue share their
     /// messages, and only the cluster's channels hear about a broken channel.
     Checkups,
+    /// External jobs have namespaces, and a task's keys apply to that task alone. A worker can outlast a timeout, report a lost
+    /// attempt or decline a job. A draining instance gives up its place, a share can be paused, and a job can be rescheduled.
+    IsolatedTasks,
+    /// A database connection can have an outbox table.
+    Outboxes,
 }
 
 impl Feature {
@@ -173,7 +178,9 @@ impl Feature {
             | Self::FileVersions
             | Self::NodeArtifacts
             | Self::SafeDeploys
-            | Self::Checkups => 10,
+            | Self::Checkups
+            | Self::IsolatedTasks
+            | Self::Outboxes => 10,
         }
     }
 

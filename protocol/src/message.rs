@@ -445,6 +445,8 @@ pub enum Call {
     Artifacts(crate::workflows::artifacts::ArtifactCall),
     /// Asks a node for the problems that only it can see.
     Checkup,
+    /// Asks a node that can reach a database to work on its outbox. It carries the connection's name, and the task as JSON.
+    Outbox(String, Plaintext),
 }
 
 /// A fault that a failover drill injects into a node.
@@ -559,6 +561,8 @@ pub enum Reply {
     Artifacts(crate::workflows::artifacts::ArtifactAnswer),
     /// To `Checkup`.
     Checkup(NodeCheckup),
+    /// The next rows of an outbox, as JSON.
+    Outbox(Plaintext),
 }
 
 /// The parts of an attempt that its order does not have.

@@ -17,8 +17,8 @@ use crate::jobs::file::{FilePiece, JobFile};
 use crate::jobs::group::{GroupId, GroupSubmit};
 use crate::jobs::job::{AttemptOutcome, JobError};
 use crate::jobs::job_checkpoint::JobCheckpoint;
-use crate::jobs::lease::{LeaseEnd, LeaseRequest};
-use crate::jobs::spec::JobSpec;
+use crate::jobs::lease::{LeaseEnd, LeaseNote, LeaseRequest};
+use crate::jobs::spec::{JobSpec, QueueName};
 use crate::jobs::state::StateName;
 use crate::jobs::webhook::DeliveryResult;
 use crate::nodes::node::{NodeChange, NodeFacts, NodeState};
@@ -325,6 +325,14 @@ pub enum Record {
         /// The new name.
         to: ScheduleName,
     },
+    /// Notes something about a running external attempt.
+    LeaseNoted(JobId, Fence, LeaseNote),
+    /// Notes that a stopping instance accepts no more work, so its replacement may start.
+    InstanceDraining(JobId, Fence),
+    /// Gives a waiting job another start time.
+    Rescheduled(JobId, UnixMs),
+    /// Keeps the jobs of a share from starting for this many ms, unless it is already paused for longer. `None` ends a pause.
+    SharePaused(QueueName, String, Option<u64>),
 }
 
 /// The longer lease that 0.8.0 gives a long-running attempt. A worker of that version keeps running the attempt until it expires.
@@ -391,6 +399,9 @@ impl Record {
             Self::DocumentChanged(change) => change.id.kind.feature(),
             Self::TokenCreated(token) => token.feature(),
             Self::ScheduleRenamed { .. } => Some(Feature::SafeDeploys),
+            Self::LeaseNoted(..) | Self::InstanceDraining(..) | Self::Rescheduled(..) | Self::SharePaused(..) => {
+                Some(Feature::IsolatedTasks)
+            }
             Self::AlertCondition(_, kind, _) => kind.feature(),
             Self::Merge(merge) => merge.rows.iter().fold(None, |newest, row| match row {
                 MergeRow::Document(row) => Feature::newer(newest, row.id.kind.feature()),

@@ -13,8 +13,9 @@ mod noop;
 pub mod origin;
 
 pub use exec::{
-    Artifacts, ContainerSettings, Containers, DiskSpace, Exec, FetchError, FileStore, Grace, HealthyInstance,
-    HealthyInstances, JobUsers, Location, NotIsolated, UserError, check_isolation, clear_work_folder, hash_of,
+    Artifacts, ContainerSettings, Containers, DiskSpace, DrainingInstances, Exec, FetchError, FileStore, Grace,
+    HealthyInstance, HealthyInstances, JobUsers, Location, NotIsolated, UserError, check_isolation, clear_work_folder,
+    hash_of,
 };
 pub use http::Http;
 pub use input::{InputError, InputSource, NewCheckpoint, TaskInput};

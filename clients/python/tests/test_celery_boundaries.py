@@ -84,17 +84,21 @@ def test_one_task_id_has_a_result_in_each_namespace(deploy, name):
         assert app.tasks["till.site"].apply_async(task_id=name).get(WAIT) == site
 
 
-def test_a_job_without_a_namespace_runs_in_any(deploy):
+def test_a_job_without_a_namespace_runs_only_in_the_default_one(deploy):
     deploy("staging")
-    # Version 0.8 sent jobs like this.
-    old = {
-        "kind": "external",
-        "queue": "celery",
-        "requires": {"task": "till.site"},
-        "payload": {"args": [], "celery": {}},
-    }
-    assert client_for({}).submit(old).result(WAIT) == "staging"
-    assert client_for({}).call("till.site").result(WAIT) == "staging"
+    job = client_for({}).call("till.site")
+    assert client_for({}).call("till.site", fields={"namespace": "staging"}).result(WAIT) == "staging"
+    assert job.state() == "queued"
+    job.cancel()
+
+
+def test_a_job_that_0_9_0_queued_runs_in_its_namespace(deploy):
+    deploy("staging")
+    deploy("production")
+    for site in ("staging", "production"):
+        requires = {"task": "till.site", "labels": {"celery_namespace": site}}
+        old = {"kind": "external", "queue": "celery", "requires": requires, "payload": {"args": [], "celery": {}}}
+        assert [client_for({}).submit(old).result(WAIT) for _ in range(3)] == [site] * 3
 
 
 def test_a_routed_queue_is_left_to_the_worker_that_asks_for_it(deploy):

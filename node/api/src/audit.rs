@@ -176,6 +176,8 @@ fn target_of(record: &Record, is_filter: bool) -> Option<String> {
         Record::ScheduleRemoved(name) if is_filter => Some(name.to_string()),
         Record::Queue(change) if is_filter => Some(format!("queue `{}`", change.queue)),
         Record::DocumentChanged(change) if is_filter => Some(change.id.to_string()),
+        Record::Rescheduled(job, at) => Some(format!("{job} run_at={at}")),
+        Record::SharePaused(queue, share, _) => Some(format!("{queue} share={share}")),
         Record::PrioritySet(job, priority) => Some(format!("{job} priority={priority}")),
         Record::Cancel { job, .. } | Record::Retry { job, .. } | Record::Delete { job } | Record::StartNow(job)
             if !is_filter =>

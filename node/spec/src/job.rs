@@ -22,7 +22,7 @@ pub use group::Array;
 pub use placeholder::placeholder_in;
 pub use raw::RawSpec;
 pub use references::{BatchReferences, ref_pointer};
-pub use rules::{is_error_type, is_valid_kind, task_error};
+pub use rules::{is_error_type, is_valid_kind, namespace_error, task_error};
 
 use crate::error::{Cause, FieldError, SpecError};
 use crate::fields::{FieldErrors, push};
@@ -154,6 +154,9 @@ fn reject_references(valid: ValidSpec) -> Result<ValidSpec, SpecError> {
 
 fn check_raw(raw: RawSpec<'_>, key: Option<String>) -> Result<ValidSpec, SpecError> {
     let mut errors = Vec::new();
+    if raw.only_on_failure == Some(true) {
+        push(&mut errors, "/only_on_failure", "is only valid inside `on_complete`; move it there");
+    }
     let own_key = raw.idempotency_key.as_ref().map(|key| key.0.to_string());
     let key = match (key, own_key) {
         (Some(beside), Some(own)) if beside != own => {

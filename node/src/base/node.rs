@@ -34,7 +34,7 @@ use relais_protocol::time::Mono;
 use relais_transport::identity::Identity;
 use relais_transport::{CallError, Net, Purpose};
 use relais_worker::actor::WorkerHandle;
-use relais_worker::executor::HealthyInstances;
+use relais_worker::executor::{DrainingInstances, HealthyInstances};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -72,6 +72,7 @@ pub(crate) struct Node {
     pub worker: WorkerHandle,
     /// The healthy instances of services that run here.
     pub healthy_instances: HealthyInstances,
+    pub draining_instances: DrainingInstances,
     /// The election thread.
     pub election: ElectionHandle,
     /// Names and addresses of all nodes.
@@ -192,6 +193,7 @@ impl Node {
             dispatcher,
             worker: WorkerHandle::default(),
             healthy_instances: HealthyInstances::default(),
+            draining_instances: DrainingInstances::default(),
             election,
             addresses: RwLock::new(parts.addresses),
             network: Network::default(),

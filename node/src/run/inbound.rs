@@ -270,6 +270,9 @@ impl Services {
             Call::RemovedNodes => self.removal.removed_reply(),
             Call::Certificates => Reply::Certificates(Box::new(self.certificates.own())),
             Call::Checkup => Reply::Checkup(self.checkup.own()),
+            Call::Outbox(name, task) => {
+                self.outboxes.engines.run(&name, task).await.map_or_else(Reply::Failed, Reply::Outbox)
+            }
             Call::RotateCa => Node::reply(self.certificates.rotate_here().await.map(|()| Reply::RotatingCa)),
         }
     }

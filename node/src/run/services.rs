@@ -31,6 +31,7 @@ use crate::jobs::external_output::ExternalOutput;
 use crate::jobs::inputs::JobInputs;
 use crate::jobs::node_artifacts::NodeArtifacts;
 use crate::jobs::node_artifacts::shelf::Shelf;
+use crate::jobs::outboxes::Outboxes;
 use crate::jobs::output::JobOutput;
 use crate::jobs::progress::Progress;
 use crate::jobs::secrets::Secrets;
@@ -75,6 +76,7 @@ pub(crate) struct Services {
     pub duplicate_guard: Arc<DuplicateGuard>,
     pub certificates: Arc<Certificates>,
     pub checkup: Arc<Checkup>,
+    pub outboxes: Arc<Outboxes>,
 }
 
 /// The parts that services are made from, beside the node.
@@ -153,6 +155,7 @@ impl Services {
             artifacts: NodeArtifacts::new(node.clone(), inputs.clone(), replica.clone(), parts.shelf),
             tunnels: CopyTunnels::new(node.clone(), inputs.clone(), output.store.clone()),
             external_output: ExternalOutput::new(node.clone(), inputs.clone(), output.store.clone()),
+            outboxes: Outboxes::new(node.clone(), keys.clone()),
             inputs,
             progress: Progress::new(node.clone()),
             forwarding: Forwarding::new(node.clone(), client.clone(), replica.clone()),
@@ -210,6 +213,7 @@ impl Services {
         );
         vital::spawn(runtime, "large artifacts", self.artifacts.clone().clean_up());
         vital::spawn(runtime, "instances", instances::report_health(self.node.clone(), self.client.clone()));
+        vital::spawn(runtime, "outbox engines", self.outboxes.engines.clone().stop_idle());
         vital::spawn(runtime, "rules", upgrade::follow_rules(self.node.clone()));
         vital::spawn(runtime, "outages", alerts::outages::run(self.node.clone(), self.client.clone()));
         vital::spawn(runtime, "lost majority", alerts::lost_majority::run(self.node.clone(), self.client.clone()));

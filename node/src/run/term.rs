@@ -14,7 +14,7 @@ use relais_protocol::ids::DispatcherTerm;
 use std::sync::Arc;
 use tokio::task::JoinSet;
 
-fn dispatcher_tasks(services: &Services) -> [(&'static str, BoxFuture<'static, ()>); 12] {
+fn dispatcher_tasks(services: &Services) -> [(&'static str, BoxFuture<'static, ()>); 13] {
     let node = || services.node.clone();
     let client = || services.client.clone();
     let secrets = &services.inputs.secrets;
@@ -28,6 +28,7 @@ fn dispatcher_tasks(services: &Services) -> [(&'static str, BoxFuture<'static, (
         ("workflows", workflows::drive(node()).boxed()),
         ("cursors", cursors::discover(node()).boxed()),
         ("scans", scans::submit_when_due(node()).boxed()),
+        ("outboxes", services.outboxes.clone().relay_all().boxed()),
         ("alerts", alerts::deliver(node(), secrets.keys.clone()).boxed()),
         ("alert watch", alerts::watch::run(node(), client()).boxed()),
         ("checkup", services.checkup.clone().run().boxed()),

@@ -90,7 +90,7 @@ pub(super) fn start_worker(
             let exec = exec.with_control_groups(setup.groups).with_users(setup.users).with_address(setup.api);
             let counts_gpus = node.facts.read().fields.units().is_some_and(|units| units.contains_key(GPU));
             let exec = exec.with_containers_and_gpus(setup.containers, counts_gpus);
-            let exec = Arc::new(exec.with_healthy_instances(node.healthy_instances.clone()));
+            let exec = Arc::new(exec.with_instances(node.healthy_instances.clone(), node.draining_instances.clone()));
             let copy = Arc::new(CopyExecutor {
                 node: node.clone(),
                 exec: exec.clone(),

@@ -66,6 +66,7 @@ impl WorkerRights<'_> {
             | Call::Retire
             | Call::Certificates
             | Call::Checkup
+            | Call::Outbox(..)
             | Call::RotateCa
             | Call::ExchangeKeys(_)
             | Call::RotateKey

@@ -4,6 +4,7 @@ pub(crate) mod database;
 pub(crate) mod fields;
 
 use crate::bandwidth::Timetable;
+use crate::outbox::Outbox;
 use crate::path;
 use crate::written::{Input, Invalid, Parsed, Record};
 use fields::{Addressing, ConnectionFields};
@@ -23,6 +24,8 @@ pub struct Connection {
     pub timeout: Duration,
     /// Whether jobs may send any SQL. Without it, only those of an administrator may.
     pub sql: Option<bool>,
+    /// The table from which jobs are submitted.
+    pub outbox: Option<Outbox>,
     nodes: BTreeMap<String, String>,
 }
 
@@ -183,6 +186,7 @@ impl Connection {
             bandwidth,
             timeout: fields.timeout.optional()?.unwrap_or(Self::TIMEOUT),
             sql: fields.sql.optional()?,
+            outbox: Outbox::read(fields)?,
             nodes: fields.nodes.get()?,
         })
     }

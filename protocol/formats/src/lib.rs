@@ -25,6 +25,7 @@ mod increments;
 mod job_payload;
 mod message;
 mod noop;
+mod outbox;
 mod path;
 mod payload;
 mod reading;
@@ -61,6 +62,7 @@ pub use format::{Compression, FileType, Format};
 pub use increments::{FILES_REMEMBERED, increments_identity, increments_identity_with};
 pub use message::{MessageFields, MessagePayload};
 pub use noop::NoopPayload;
+pub use outbox::{Outbox, OutboxKey, OutboxPage, OutboxTask};
 pub use path::check_name;
 pub use payload::{Payload, PayloadFields, pin_window};
 pub use reading::{

@@ -40,6 +40,8 @@ pub enum Subject {
     Certificate(String),
     /// The API token with this id.
     Token(String),
+    /// The outbox of the connection with this name.
+    Outbox(String),
 }
 
 impl Subject {
@@ -49,7 +51,15 @@ impl Subject {
     /// Returns whether it is a part of the cluster itself, which no queue owns.
     #[must_use]
     pub fn is_of_cluster(&self) -> bool {
-        !matches!(self, Self::Schedule(_) | Self::Workflow(_) | Self::Service(_) | Self::Job { .. } | Self::Queue(_))
+        !matches!(
+            self,
+            Self::Schedule(_)
+                | Self::Workflow(_)
+                | Self::Service(_)
+                | Self::Job { .. }
+                | Self::Queue(_)
+                | Self::Outbox(_)
+        )
     }
 
     /// Returns the word for its type.
@@ -67,6 +77,7 @@ impl Subject {
             Self::Channel(_) => "channel",
             Self::Certificate(_) => "certificate",
             Self::Token(_) => "token",
+            Self::Outbox(_) => "outbox",
         }
     }
 
@@ -76,7 +87,7 @@ impl Subject {
         match self {
             Self::Schedule(name) | Self::Job { name, .. } | Self::Queue(name) => Some(name),
             Self::Node(name) | Self::Channel(name) | Self::Workflow(name) | Self::Service(name) => Some(name),
-            Self::Certificate(name) | Self::Token(name) => Some(name),
+            Self::Certificate(name) | Self::Token(name) | Self::Outbox(name) => Some(name),
             Self::Majority | Self::Backup => None,
         }
     }

@@ -64,6 +64,7 @@ fn arguments_to_show(subject: &Subject) -> String {
         Subject::Node(_) | Subject::Backup => "cluster status".to_owned(),
         Subject::Certificate(_) => "doctor".to_owned(),
         Subject::Token(_) => "token list".to_owned(),
+        Subject::Outbox(name) => format!("connections show {name}"),
         Subject::Majority => "cluster failovers".to_owned(),
         Subject::Channel(name) => format!("channels test {name}"),
     }

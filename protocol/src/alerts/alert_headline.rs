@@ -77,6 +77,10 @@ impl AlertState {
             (WorkKind::Expiry, _) => format!("{work} needs to be replaced"),
             (WorkKind::StuckJobs, AlertEvent::Recovered) => format!("{work} are no longer stuck"),
             (WorkKind::StuckJobs, _) => format!("{work} can't start"),
+            (WorkKind::Relay, AlertEvent::Recovered) => format!("{work} is working again"),
+            (WorkKind::Relay, _) => format!("{work} isn't submitting jobs"),
+            (WorkKind::RejectedRows, AlertEvent::Recovered) => format!("{owner} has no more rejected rows"),
+            (WorkKind::RejectedRows, _) => format!("{owner} has rejected rows"),
             (_, event @ AlertEvent::Waiting) if let Some(params) = &self.facts.params => {
                 format!("{work} {} ({params})", predicate(event))
             }
@@ -115,7 +119,8 @@ impl AlertState {
             (WorkKind::Expiry, Subject::Certificate(name)) if name == Subject::AUTHORITY => format!("the {name}"),
             (WorkKind::Expiry, Subject::Certificate(node)) => format!("the certificate of node {node}"),
             (WorkKind::Subject | WorkKind::ScheduledRuns | WorkKind::Approval | WorkKind::Fitness, _) => owner,
-            (WorkKind::NoSuccess | WorkKind::Expiry, _) => owner,
+            (WorkKind::RejectedRows, _) => format!("the rejected rows of {owner}"),
+            (WorkKind::NoSuccess | WorkKind::Expiry | WorkKind::Relay, _) => owner,
         };
         self.work.step.as_ref().map_or(whole.clone(), |step| format!("step {step} of {whole}"))
     }

@@ -55,11 +55,15 @@ pub enum WorkKind {
     Expiry,
     /// The jobs of a queue that is paused, or for which there is no node.
     StuckJobs,
+    /// The submission of an outbox's rows.
+    Relay,
+    /// The rows of an outbox that can't be submitted.
+    RejectedRows,
 }
 
 impl WorkKind {
     /// The names that the API uses, in the order of the values.
-    pub const NAMES: [&str; 19] = [
+    pub const NAMES: [&str; 21] = [
         "subject",
         "scheduled_runs",
         "run",
@@ -79,6 +83,8 @@ impl WorkKind {
         "no_success",
         "expiry",
         "stuck_jobs",
+        "relay",
+        "rejected_rows",
     ];
 
     /// Returns the feature that a replica needs to read it, unless the previous release has it.
@@ -87,6 +93,7 @@ impl WorkKind {
         match self {
             Self::Rollback => Some(Feature::SafeDeploys),
             Self::NoSuccess | Self::Expiry | Self::StuckJobs => Some(Feature::Checkups),
+            Self::Relay | Self::RejectedRows => Some(Feature::Outboxes),
             _ => None,
         }
     }

@@ -367,4 +367,18 @@ fields! {
     pub FormerNames(Vec<String>) as former_names, since SafeDeploys, of [ScheduleRow];
     /// Of a schedule's log: how long its slower successful runs have taken lately, in ms.
     pub UsualDuration(u64) as usual_duration, since Checkups, of [FiringLog];
+    /// Of an external job's requirements: the namespace of its workers, unless that is the default one.
+    pub Namespace(String) as namespace, since IsolatedTasks, of [Requires];
+    /// Of an external attempt, and of its job's class in the queue: workers with any of these labels can't run the job.
+    pub AvoidedLabels(Vec<(String, String)>) as avoided_labels, since IsolatedTasks, of [Attempt Requires];
+    /// Of an external attempt: its worker needs longer than the timeout allows to stop it, and will report when it has.
+    pub OutlastsTimeout(()) as outlasts_timeout, since IsolatedTasks, of [Attempt];
+    /// Of an `on_complete` job: it is submitted only if the other job fails or expires.
+    pub OnlyOnFailure(()) as only_on_failure, since IsolatedTasks, of [JobSpec];
+    /// Of such a job, once it is submitted: the other job's error.
+    pub EndedWith(StoredReason) as ended_with, since IsolatedTasks, of [JobSpec];
+    /// Of an external job: its payload is deleted when it succeeds.
+    pub DropsPayload(()) as drops_payload, since IsolatedTasks, of [JobSpec];
+    /// Of a stopping instance: it only finishes its work, and its replacement doesn't wait for it.
+    pub(crate) Draining(()) as draining, since IsolatedTasks, hidden in [JobSpec];
 }

@@ -7,10 +7,12 @@ use crate::fields::{Fields, field, of};
 use crate::ids::{JobId, NodeId};
 use crate::jobs::file::JobFile;
 use crate::jobs::job::Job;
-use crate::jobs::spec::JobSpec;
+use crate::jobs::spec::{JobSpec, Requires};
+use crate::jobs::state::JobState;
 use crate::time::UnixMs;
 use crate::workflows::step::{Marks, ReceiptRounds, Rounds};
 use crate::workflows::trial::ReusedResult;
+use std::borrow::Cow;
 
 impl JobSpec {
     /// Sets the time at which the jobs that are made of this spec become [late](Job::late_at).
@@ -124,6 +126,36 @@ impl Job {
     /// Notes that an instance has stayed healthy.
     pub fn set_proven(&mut self) {
         self.spec_mut().fields.set_hidden(field::Proven(()));
+    }
+
+    /// Returns whether a stopping instance has left its place to its replacement.
+    #[must_use]
+    pub fn is_draining(&self) -> bool {
+        self.spec.fields.hidden::<field::Draining>().is_some()
+    }
+
+    /// Lets the replacement of a stopping instance start.
+    pub fn set_draining(&mut self) {
+        self.spec_mut().fields.set_hidden(field::Draining(()));
+    }
+
+    /// Returns the job's requirements, together with the labels of the workers that have declined it.
+    #[must_use]
+    #[inline]
+    pub fn requirements_of_worker(&self) -> Cow<'_, Requires> {
+        let mut requires = Cow::Borrowed(&self.spec.options().requires);
+        let avoided = self.attempts.iter().filter_map(|attempt| attempt.fields.avoided_labels());
+        let avoided: Vec<_> = avoided.flatten().cloned().collect();
+        if !avoided.is_empty() {
+            requires.to_mut().fields.set(field::AvoidedLabels(avoided));
+        }
+        requires
+    }
+
+    /// Returns whether the job's payload was deleted when it succeeded.
+    #[must_use]
+    pub fn has_dropped_payload(&self) -> bool {
+        self.state == JobState::Succeeded && self.spec.fields.drops_payload().is_some()
     }
 
     /// Returns the files that the last attempt of a step has kept.

@@ -12,7 +12,7 @@ use crate::access::secret::Plaintext;
 use crate::ids::{Fence, Index, JobId, LeaseRequestId};
 use crate::jobs::job::JobError;
 use crate::jobs::kind::JobKind;
-use crate::jobs::spec::{Labels, Requires};
+use crate::jobs::spec::{CELERY_NAMESPACE_LABEL, Labels, Requires};
 use crate::queues::queue::QueuePattern;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
@@ -21,6 +21,8 @@ use serde::{Deserialize, Serialize};
 pub const EXTERNAL: &str = JobKind::External.name();
 /// Stands before the name of a task among the kinds of a [`LeaseRequest`]. No kind has a colon.
 pub const TASK_PREFIX: &str = "task:";
+/// Holds the namespace among the labels of a [`LeaseRequest`]. No job can require a label with a colon in its key.
+pub const NAMESPACE_KEY: &str = ":namespace";
 /// A worker that runs nothing counts as gone so many ms after its last request.
 pub const WORKER_GONE_MS: u64 = 15_000;
 /// The most jobs that one request can lease.
@@ -85,7 +87,30 @@ impl LeaseRequest {
             Some(task) => tasks.binary_search_by_key(&Some(task.as_str()), |own| own.strip_prefix(TASK_PREFIX)).is_ok(),
             None => requires.kind.as_ref().is_some_and(|kind| kinds.contains(kind)),
         };
-        is_offered && requires.labels.iter().all(|(key, value)| self.labels.get(key) == Some(value))
+        let has_label = |key: &String, value: &String| self.labels.get(key) == Some(value);
+        let is_avoided =
+            requires.fields.avoided_labels().into_iter().flatten().any(|(key, value)| has_label(key, value));
+        if !is_offered || is_avoided {
+            return false;
+        }
+
+        let mut required = requires.labels.iter();
+        match self.labels.get(NAMESPACE_KEY) {
+            Some(own) => {
+                own == requires.effective_namespace()
+                    && required.all(|(key, value)| key == CELERY_NAMESPACE_LABEL || has_label(key, value))
+            }
+            None => {
+                requires.fields.namespace().is_none_or(|needed| self.namespace() == Some(needed))
+                    && required.all(|(key, value)| has_label(key, value))
+            }
+        }
+    }
+
+    /// Returns the namespace that the worker named. A Celery worker from 0.9.0 names it with a label.
+    #[must_use]
+    pub fn namespace(&self) -> Option<&String> {
+        self.labels.get(NAMESPACE_KEY).or_else(|| self.labels.get(CELERY_NAMESPACE_LABEL))
     }
 
     /// Returns the kinds that it takes, and the tasks with their prefix.
@@ -126,6 +151,15 @@ pub struct EndDetails {
     pub delay_ms: Option<u64>,
 }
 
+/// What a worker has to say about an attempt that it still holds.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum LeaseNote {
+    /// Heartbeats keep the lease beyond the job's timeout.
+    OutlastsTimeout,
+    /// Workers with any of these labels can't run the job.
+    Avoid(Vec<(String, String)>),
+}
+
 /// Some output of an external attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OutputReport {
@@ -158,7 +192,7 @@ pub enum LeaseOutcome {
         /// The result: JSON text.
         result: Option<String>,
     },
-    /// It failed.
+    /// It failed. With an error of the kind `Lost`, it ended through no fault of its own, and counts as lost.
     Failed(JobError),
     /// The worker gave the job back. The attempt does not count.
     Released,

@@ -9,6 +9,7 @@ use crate::jobs::state::StateName;
 use crate::jobs::webhook::Webhook;
 use crate::time::UnixMs;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 pub use crate::queues::queue_name::QueueName;
@@ -23,6 +24,11 @@ pub const LABELS_MAX: usize = 16;
 pub const DEPENDENCIES_MAX: usize = 1_000;
 /// The most attempts that a retry policy can allow.
 pub const ATTEMPTS_MAX: u16 = 10_000;
+
+/// The namespace of the jobs and workers that don't name one.
+pub const DEFAULT_NAMESPACE: &str = "default";
+/// The required label in which Celery jobs from 0.9.0 store their namespace.
+pub const CELERY_NAMESPACE_LABEL: &str = "celery_namespace";
 
 /// Labels, by name.
 pub type Labels = BTreeMap<String, String>;
@@ -310,6 +316,21 @@ impl Requires {
         self.kind.as_deref() == Some(JobKind::External.name())
     }
 
+    /// Returns the namespace of an external job.
+    #[must_use]
+    pub fn effective_namespace(&self) -> &str {
+        let named = self.fields.namespace().or_else(|| self.labels.get(CELERY_NAMESPACE_LABEL));
+        named.map_or(DEFAULT_NAMESPACE, String::as_str)
+    }
+
+    /// Returns the namespace and the name that together identify a task, or `None` for a job outside of both.
+    #[must_use]
+    pub fn task_identity(&self) -> Option<(&str, &str)> {
+        let task = self.fields.task().map(String::as_str);
+        (task.is_some() || self.fields.namespace().is_some())
+            .then(|| (self.effective_namespace(), task.unwrap_or_default()))
+    }
+
     /// Returns the counted resources, each with the number of its units.
     pub fn resources(&self) -> impl Iterator<Item = (&str, u32)> {
         self.fields.resources().into_iter().flatten().map(|(name, amount)| (name.as_str(), *amount))
@@ -344,6 +365,14 @@ impl JobSpec {
     #[must_use]
     pub fn options(&self) -> &JobOptions {
         self.options.as_deref().unwrap_or(&DEFAULT_OPTIONS)
+    }
+
+    /// Returns the idempotency key as the ledger stores it. Keys have no control characters, so namespaces can't collide.
+    #[must_use]
+    pub fn scoped_idempotency_key(&self) -> Option<Cow<'_, str>> {
+        let options = self.options();
+        let key = options.idempotency_key.as_deref()?;
+        Some(options.requires.fields.namespace().map_or(key.into(), |namespace| format!("{namespace}\n{key}").into()))
     }
 
     /// Returns this job and its `on_complete` job.

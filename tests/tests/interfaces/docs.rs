@@ -128,6 +128,7 @@ pages! {
     reference_sql_server: "docs/reference/sql-server.md",
     reference_python: "docs/reference/python.md",
     reference_python_workers: "docs/reference/python-workers.md",
+    reference_outbox: "docs/reference/outbox.md",
     reference_django: "docs/reference/django.md",
     reference_python_monitoring: "docs/reference/python-monitoring.md",
     reference_celery: "docs/reference/celery.md",

@@ -53,6 +53,20 @@ fn no_task_outlives_its_lease() {
 
 #[test]
 #[ignore = "needs Python with pytest"]
+fn no_task_harms_another() {
+    for python in tier::size(&[NEW][..], &[OLD, NEW]) {
+        pytest(python, &["test_isolation.py"]);
+    }
+}
+
+#[test]
+#[ignore = "needs Python with pytest, Django and SQLAlchemy, and PostgreSQL"]
+fn a_committed_order_gets_exactly_one_job() {
+    pytest(NEW, &["test_outbox.py"]);
+}
+
+#[test]
+#[ignore = "needs Python with pytest"]
 fn tasks_go_through_kills_of_the_dispatcher_and_of_workers() {
     pytest(NEW, &["test_failover.py"]);
 }

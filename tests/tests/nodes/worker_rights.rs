@@ -34,7 +34,7 @@ enum Outcome {
 use Outcome::{Answered, Rejected};
 
 /// Each call, with its sample. The samples name the voter and jobs that aren't the worker's.
-const CALLS: [(&str, Outcome); 36] = [
+const CALLS: [(&str, Outcome); 37] = [
     ("Propose", Rejected),
     ("ReadIndex", Answered),
     ("TokenLookup", Answered),
@@ -71,6 +71,7 @@ const CALLS: [(&str, Outcome); 36] = [
     ("KeptStore", Answered),
     ("Artifacts", Answered),
     ("Checkup", Rejected),
+    ("Outbox", Rejected),
 ];
 
 const CONTROLS: [(&str, Outcome); 10] = [

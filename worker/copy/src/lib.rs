@@ -17,6 +17,7 @@ mod job;
 mod listing;
 mod matches;
 mod merge;
+mod outbox;
 mod overlap;
 mod plan;
 mod reading;
@@ -30,6 +31,8 @@ mod tables;
 mod throttle;
 mod transfer;
 mod wait;
+
+pub use outbox::serve_outbox;
 
 use error::{Error, Kind, Result};
 use relais_formats::Task;

@@ -29,7 +29,7 @@ pub use artifacts::{Artifacts, Location, hash_of};
 pub use container::{ContainerSettings, Containers};
 pub use files::clear_work_folder;
 pub use full_disk::DiskSpace;
-pub use health::{HealthyInstance, HealthyInstances};
+pub use health::{DrainingInstances, HealthyInstance, HealthyInstances};
 pub use isolation::{NotIsolated, check_isolation};
 pub use job_files::{FetchError, FileStore};
 pub use users::{JobUsers, UserError};
@@ -95,6 +95,7 @@ pub struct Exec {
     containers: Option<Arc<Containers>>,
     users: Arc<JobUsers>,
     healthy: HealthyInstances,
+    draining: DrainingInstances,
     spare: Option<Arc<SpareFolders>>,
     disk_space: Option<watch::Receiver<DiskSpace>>,
 }
@@ -114,6 +115,7 @@ impl Exec {
             containers: None,
             users: Arc::default(),
             healthy: HealthyInstances::default(),
+            draining: DrainingInstances::default(),
             spare: None,
             disk_space: None,
         }
@@ -137,8 +139,8 @@ impl Exec {
 
     /// Sets the list that gets the healthy instances of services.
     #[must_use]
-    pub fn with_healthy_instances(self, healthy: HealthyInstances) -> Self {
-        Self { healthy, ..self }
+    pub fn with_instances(self, healthy: HealthyInstances, draining: DrainingInstances) -> Self {
+        Self { healthy, draining, ..self }
     }
 
     /// Keeps empty private folders in `place`, to use them again. Deletes what is there.
@@ -259,7 +261,7 @@ impl Exec {
         task: &Task,
         stop: StopSignal,
     ) -> AttemptStatus {
-        let sensors = match Sensors::prepare(task, &mut payload.env).await {
+        let sensors = match Sensors::prepare(task, &mut payload.env, &self.draining).await {
             Ok(sensors) => sensors,
             Err(error) => return AttemptStatus::node_fault(format!("its health check can't be set up: {error}")),
         };

@@ -16,6 +16,7 @@ from .errors import (
     SoftTimeout,
     Unreachable,
 )
+from .failures import Failure
 from .jobs import Group, Job, Run
 from .middleware import Middleware
 from .options import Options
@@ -27,6 +28,7 @@ __all__ = [
     "Chain",
     "CurrentJob",
     "Fail",
+    "Failure",
     "Group",
     "InvalidResult",
     "Job",

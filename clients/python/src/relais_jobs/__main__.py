@@ -74,7 +74,7 @@ def _arguments() -> argparse.Namespace:
         "--queues",
         action="append",
         default=[],
-        help="only run tasks from this queue; can be repeated (default: all queues, or a Celery app's declared queues)",
+        help="only run tasks from this queue; can be repeated (default: the queues that the app declares)",
     )
     add("--label", action="append", default=[], type=_label, metavar="KEY=VALUE", help="a label that jobs can require")
     add("--name", help="the worker's name in the cluster (default: HOST:PID)")

@@ -20,7 +20,7 @@ from dataclasses import dataclass, replace
 from itertools import filterfalse
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypeVar, overload
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
 from . import options as job_options
 from .conversion import Annotations, to_json
@@ -41,6 +41,7 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 R = TypeVar("R")
 
+DEFAULT_NAMESPACE = "default"
 # All clients of this process, so that a test can point them at its own node.
 CLIENTS: weakref.WeakSet[Relais] = weakref.WeakSet()
 
@@ -57,6 +58,8 @@ class Relais:
 
     `addr` and `token` default to RELAIS_ADDR and RELAIS_TOKEN, or to the context saved by `relais login`. `ca` is the
     path to a CA certificate. If no node is available, requests are retried for `retry_for` seconds.
+
+    `namespace` keeps the app's tasks apart from those of other apps and environments, and defaults to RELAIS_NAMESPACE.
     """
 
     def __init__(
@@ -66,7 +69,11 @@ class Relais:
         *,
         ca: str | os.PathLike[str] | None = None,
         retry_for: float = 10,
+        namespace: str | None = None,
     ) -> None:
+        self.namespace = namespace or os.environ.get("RELAIS_NAMESPACE", "").strip() or DEFAULT_NAMESPACE
+        # The queues that workers consume in addition to those in the tasks' decorators.
+        self.other_queues: set[str] = set()
         self.tasks: dict[str, Task[..., Any]] = {}
         self.middleware: list[Middleware] = []
         self._start_hooks: list[Callable[[], Any]] = []
@@ -172,7 +179,13 @@ class Relais:
             raise TypeError(
                 "`retry_on` can only be set in the task decorator, because jobs can't store exception classes"
             )
-        return Job(self.transport, submit_one(self.transport, self.middleware, job_options.apply(options, dict(spec))))
+        job = job_options.apply(options, self.in_namespace(spec))
+        return Job(self.transport, submit_one(self.transport, self.middleware, job))
+
+    def in_namespace(self, spec: Mapping[str, Any]) -> Json:
+        """Returns a copy of a job spec. An external job gets the app's namespace, unless it has one."""
+        needs_namespace = spec.get("kind") == "external" and self.namespace != DEFAULT_NAMESPACE
+        return {"namespace": self.namespace, **spec} if needs_namespace else dict(spec)
 
     def call(
         self, name: str, args: Sequence[Any] = (), kwargs: Json | None = None, **options: Unpack[Options]
@@ -232,6 +245,27 @@ class Task(Generic[P, R]):
             signature.bind(*range(positional), **dict.fromkeys(names))
 
         self._check_call = check_call
+        # The function of a Django task is wrapped in one that accepts anything.
+        called = getattr(function, "relais_called", function)
+        self._signature = signature if called is function else inspect.signature(called, follow_wrapped=False)
+        self.why_unfit = functools.lru_cache(self._why_unfit)
+
+    def _why_unfit(self, positional: int, *names: str) -> str | None:
+        """Says why the function can't be called with this many positional arguments and these keywords."""
+        try:
+            self._signature.bind(*range(positional), **dict.fromkeys(names))
+        except TypeError as error:
+            return str(error)
+        return None
+
+    @property
+    def parameters(self) -> list[tuple[str, int, bool]]:
+        """Describes the calls that the task accepts: each parameter's name, its kind, and whether it is required."""
+        return [(one.name, int(one.kind), one.default is one.empty) for one in self._signature.parameters.values()]
+
+    @property
+    def queue(self) -> str:
+        return str(self._options.get("fields", {}).get("queue") or self._options.get("queue") or "default")
 
     def __repr__(self) -> str:
         return f"<Task {self.name}>"
@@ -257,6 +291,12 @@ class Task(Generic[P, R]):
         """Submits the task with these arguments. Returns the job as soon as the cluster has stored it."""
         id = submit_one(self.app.transport, self.app.middleware, self.spec(args, kwargs))
         return Job(self.app.transport, id, self.annotations)
+
+    def find(self, unique: str) -> Job[R] | None:
+        """Returns the job of this task that currently holds a `unique` key."""
+        query = urlencode({"unique_key": unique, "task": self.name, "namespace": self.app.namespace, "fields": "state"})
+        jobs = self.app.transport.send("GET", f"jobs?{query}")["jobs"]
+        return Job(self.app.transport, jobs[0]["id"], self.annotations) if jobs else None
 
     def bind(self, /, *args: Any, **kwargs: Any) -> Call[R]:
         """Returns a call to use in a chain or submit later. The call keeps its own copy of the arguments.
@@ -301,7 +341,19 @@ class Task(Generic[P, R]):
             )
 
         job = {"kind": "external", "name": self.name, "requires": {"task": self.name}, "payload": payload}
-        return job_options.apply(self._options, job)
+        return job_options.apply(self._options, self.app.in_namespace(job))
+
+    def as_failure_handler(self, failed: Json) -> Json:
+        """Returns the follow-up job with which this task hears that the job `failed` has failed for good."""
+        self._check_call(1)
+        payload = failed.get("payload")
+        payload = payload if isinstance(payload, dict) else {}
+        call = {"task": failed.get("name", ""), "args": payload.get("args", []), "kwargs": payload.get("kwargs", {})}
+
+        job = self._spec({"failure": call}) | {"only_on_failure": True}
+        if "on_complete" in job:
+            raise TypeError(f"{self.name} is a failure handler, so it can't have an `on_failure` of its own")
+        return job
 
 
 class PlainTask(Task[P, R]):

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from . import execution, schedules
+import dataclasses
+
+from . import execution, schedules, signatures
 from .app import Relais
 from .current import CurrentJob
 from .errors import SoftTimeout
@@ -27,10 +29,20 @@ class Application:
         self.may_prefetch = True
         # A queue that the worker gives up if its token doesn't allow it.
         self.optional_queue: str | None = None
+        # Whether the tasks chose the worker's queues. If its token doesn't allow them, the token's queues apply.
+        self.has_implied_queues = False
+        self.fingerprint = signatures.fingerprint(client)
 
     def configure(self, config: Config) -> Config:
         """Returns the worker's settings. Called once per import of the app, before the task processes start."""
-        return config
+        self.has_implied_queues = not config.queues
+        declared = {task.queue for task in self.client.tasks.values()} | self.client.other_queues
+        labels = config.labels | {signatures.LABEL: self.fingerprint}
+        return dataclasses.replace(config, queues=config.queues or sorted(declared), labels=labels)
+
+    def decline(self, order: Json) -> End | None:
+        """Returns the end of a job that only a worker with other code can run."""
+        return signatures.decline_if_unfit(self.client, order, self.fingerprint)
 
     def warnings(self) -> list[str]:
         return []

@@ -56,16 +56,26 @@ class Cancelled(BaseException):
 
 
 class Retry(Exception):
-    """Raise this in a task to fail the current attempt. `after` sets the delay before the retry."""
+    """Raise this in a task to fail the current attempt. `after` sets the delay before the retry.
 
-    def __init__(self, message: str = "the task requested a retry", *, after: Duration) -> None:
+    With `pause_share`, all jobs with this job's queue and `share` wait that long.
+    """
+
+    def __init__(
+        self, message: str = "the task requested a retry", *, after: Duration, pause_share: bool = False
+    ) -> None:
         super().__init__(message)
         self.after = after
+        self.pause_share = pause_share
 
 
 class Postpone(Exception):
-    """Raise this in a task to run it again later. It doesn't count as a failure or use up a retry."""
+    """Raise this in a task to run it again later. It doesn't count as a failure or use up a retry.
 
-    def __init__(self, after: Duration) -> None:
+    With `pause_share`, all jobs with this job's queue and `share` wait that long.
+    """
+
+    def __init__(self, after: Duration, *, pause_share: bool = False) -> None:
         super().__init__(after)
         self.after = after
+        self.pause_share = pause_share

@@ -23,6 +23,7 @@ from .values import Json, duration, encode, printable
 
 RESULT_BYTES_MAX = 64 << 10
 MESSAGE_CHARS_MAX = 1000
+PROCESS_DIED = "ProcessDied"
 
 log = logging.getLogger("relais_jobs.task")
 log.addHandler(logging.NullHandler())
@@ -41,8 +42,11 @@ RELEASE = End("release", {})
 
 def order_of(job: Json) -> Json:
     """Extracts the information that a task process needs from a leased job."""
-    payload = job["payload"] if isinstance(job["payload"], dict) else {"args": [job["payload"]]}
+    payload: Json = job["payload"] if isinstance(job["payload"], dict) else {"args": [job["payload"]]}
     retry = job.get("retry") or {}
+    if "failure" in payload and (ended := job.get("completes")):
+        outcome = {"id": ended["id"], "state": ended["state"], "error": ended.get("error", "")}
+        payload = {"args": [payload["failure"] | outcome]}
     return {
         "task": job["requires"]["task"],
         "args": [job["array"]["input"]] if payload.get("map") and job.get("array") else payload.get("args", []),
@@ -60,6 +64,7 @@ def order_of(job: Json) -> Json:
         "non_retryable": retry.get("non_retryable") or [],
         "max_retries": retry.get("max_attempts", 1) - 1,
         "at_most_once": retry.get("on_lost") == "fail",
+        "crashes": sum(map(_was_lost_in_crash, job.get("attempts") or ())),
         "id": job["id"],
         "attempt": job["attempt"],
         "fence": job["fence"],
@@ -67,10 +72,16 @@ def order_of(job: Json) -> Json:
     }
 
 
+def _was_lost_in_crash(attempt: Json) -> bool:
+    return bool(attempt.get("outcome") == "lost" and PROCESS_DIED in (attempt.get("error") or {}).get("message", ""))
+
+
 def fails_for_good(order: Json, end: End) -> bool:
     """Returns whether a failed or timed-out attempt won't be retried. An action other than "fail" means a timeout."""
     if end.action != "fail":
         return not retries.follows(order, None)
+    if end.body.get("lost"):
+        return bool(order["at_most_once"])
     return not (end.body.get("retryable", True) and retries.follows(order, end.body["error"]["type"]))
 
 
@@ -246,7 +257,7 @@ def _raised(error: BaseException, job: CurrentJob) -> End:
     if job.is_hit_by_other_stop(error):
         return RELEASE
     if isinstance(error, Postpone):
-        return End("release", {"delay": duration(error.after)})
+        return End("release", _delays(error))
 
     try:
         message = str(error)
@@ -261,5 +272,10 @@ def _raised(error: BaseException, job: CurrentJob) -> End:
         frames = frames.tb_next
     note = TRACEBACK_TITLE + "".join(traceback.format_exception(type(error), error, frames))
 
-    more: Json = {"delay": duration(error.after)} if isinstance(error, Retry) else {}
+    more: Json = _delays(error) if isinstance(error, Retry) else {}
     return failure(retries.type_of(error), message, note, retryable=job.is_retryable(error), **more)
+
+
+def _delays(error: Retry | Postpone) -> Json:
+    delay = duration(error.after)
+    return {"delay": delay, "pause_share": delay} if error.pause_share else {"delay": delay}

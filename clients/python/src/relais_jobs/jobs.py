@@ -6,6 +6,7 @@ import contextlib
 import math
 import time
 import warnings
+from datetime import datetime
 from typing import Any, Generic, TypeVar, cast
 from urllib.parse import quote
 
@@ -13,7 +14,7 @@ from .conversion import Annotations
 from .current import running
 from .errors import TRACEBACK_TITLE, JobFailed, RelaisError, RequestRefused
 from .transport import HttpTransport, Transport
-from .values import Json, duration
+from .values import Duration, Json, duration, encode, moment
 from .waits import Ended, Wait, Waits
 
 R = TypeVar("R")
@@ -101,6 +102,13 @@ class Job(Handle[R]):
     def output(self) -> str:
         """Returns the output that the latest attempt has produced so far."""
         return str(self._transport.send("GET", f"{self._path}/logs"))
+
+    def reschedule(self, *, delay: Duration | None = None, run_at: datetime | str | None = None) -> None:
+        """Gives the job another start time. Raises RequestRefused if it is running or has finished."""
+        if (delay is None) == (run_at is None):
+            raise TypeError("pass either `delay` or `run_at`")
+        start = {"run_at": moment(run_at)} if run_at is not None else {"delay": duration(delay or 0)}
+        self._transport.send("PATCH", self._path, encode(start))
 
     def _why(self) -> str:
         return f": {self._transport.send('GET', f'{self._path}/explain')['why']}"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from datetime import datetime
-from typing import Any, TypedDict, cast
+from typing import Any, Protocol, TypedDict, cast, runtime_checkable
 
 from .jobs import Handle
 from .values import Duration, Json, duration, moment, seconds
@@ -17,6 +17,13 @@ class Debounce(TypedDict, total=False):
     key: str
     delay: Duration
     max_wait: Duration
+
+
+@runtime_checkable
+class FailureHandler(Protocol):
+    """A task. Its class isn't named here because it depends on this module."""
+
+    def as_failure_handler(self, failed: Json) -> Json: ...
 
 
 class Options(TypedDict, total=False):
@@ -35,6 +42,9 @@ class Options(TypedDict, total=False):
     run_at: datetime | str
     expires_at: datetime | str
     key: str
+    unique: str | Mapping[str, Any]
+    on_failure: FailureHandler | None
+    drop_payload: bool
     share: str | int
     debounce: Debounce
     labels: Mapping[str, str]
@@ -54,6 +64,8 @@ def check(options: Options) -> Options:
         )
     if not isinstance(options.get("debounce") or {}, Mapping):
         raise TypeError('`debounce` must be a dict such as {"key": "user-7", "delay": 5, "max_wait": 60}')
+    if (handler := options.get("on_failure")) and not isinstance(handler, FailureHandler):
+        raise TypeError("`on_failure` must be a task that takes one argument; decorate the function with @app.task")
     return options
 
 
@@ -113,6 +125,10 @@ def _fields_of(name: str, value: Any, given: Json) -> Json:
             return {name: str(value)}
         case "debounce":
             return {name: {part: own if part == "key" else duration(own) for part, own in value.items()}}
+        case "unique" if isinstance(value, str):
+            return {name: {"key": value}}
+        case "unique":
+            return {name: {part: duration(own) if part == "for" else own for part, own in value.items()}}
         case "key":
             return {"idempotency_key": value}
         case "depends_on":
@@ -129,6 +145,8 @@ def apply(options: Options, spec: Json) -> Json:
 
     given: Json = {name: value for name, value in check(options).items() if value is not None}
     fields = given.pop("fields", {})
+    if handler := given.pop("on_failure", None):
+        spec = spec | {"on_complete": handler.as_failure_handler(spec)}
     for name, value in given.items():
         spec = _merged(spec, _fields_of(name, value, given))
     return _merged(spec, fields)

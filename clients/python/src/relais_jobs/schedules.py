@@ -6,7 +6,7 @@ import hashlib
 import re
 from urllib.parse import quote
 
-from .app import Relais
+from .app import DEFAULT_NAMESPACE, Relais
 from .errors import RelaisError, RequestRefused
 from .schedule_types import Schedule, Schedules, declared
 from .values import Json, duration, encode
@@ -25,6 +25,11 @@ def _default_name(task: str, index: int) -> str:
     return f"{name[: NAME_CHARS_MAX - len(digest) - 1]}-{digest}"
 
 
+def _qualified(app: Relais, name: str) -> str:
+    """Staging and production run the same code, so their schedules and projects need different names."""
+    return name if app.namespace == DEFAULT_NAMESPACE else _default_name(f"{name}-{app.namespace}", 0)
+
+
 def _documents(app: Relais) -> list[Json]:
     documents = []
     for task in app.tasks.values():
@@ -34,7 +39,7 @@ def _documents(app: Relais) -> list[Json]:
             except TypeError as error:
                 raise RelaisError(f"the schedule for {task.name} has invalid arguments: {error}") from None
 
-            name = schedule.name or _default_name(task.name, index)
+            name = _qualified(app, schedule.name or _default_name(task.name, index))
             times = {"cron": schedule.cron} if schedule.every is None else {"every": duration(schedule.every)}
             documents.append(
                 {"schedule": name, **times, "time_zone": schedule.time_zone, "job": job, **schedule.fields}
@@ -52,7 +57,7 @@ def missing(app: Relais) -> list[str]:
 def apply(app: Relais, project: str, dry_run: bool = False) -> list[str]:
     """Stores the declared schedules and deletes any others in `project`. Returns lines describing the changes.
     """
-    return store(app, project, _documents(app), dry_run)
+    return store(app, _qualified(app, project), _documents(app), dry_run)
 
 
 def store(app: Relais, project: str, documents: list[Json], dry_run: bool) -> list[str]:

@@ -20,6 +20,10 @@ DEFAULT_PORT = 7700
 TEST_ADDR = "RELAIS_TEST_ADDR"
 
 
+def has_test_node() -> bool:
+    return bool(os.environ.get(TEST_ADDR))
+
+
 @dataclass(frozen=True)
 class Address:
     scheme: str

@@ -21,7 +21,7 @@ def new_key() -> str:
 
 
 @contextlib.contextmanager
-def _through(middleware: Sequence[Middleware], spec: Json) -> Iterator[None]:
+def through_middleware(middleware: Sequence[Middleware], spec: Json) -> Iterator[None]:
     spec["metadata"] = dict(spec.get("metadata") or {})
     with contextlib.ExitStack() as stack:
         for one in middleware:
@@ -79,7 +79,7 @@ def submit_one(transport: Transport, middleware: Sequence[Middleware], spec: Jso
     if not middleware:
         return _id_in(_send(transport, spec))
 
-    with _through(middleware, spec):
+    with through_middleware(middleware, spec):
         try:
             return _id_in(_send(transport, spec))
         except RequestRefused as refused:
@@ -92,7 +92,7 @@ def submit_one(transport: Transport, middleware: Sequence[Middleware], spec: Jso
 def submit_all(transport: Transport, middleware: Sequence[Middleware], specs: list[Json]) -> list[str]:
     """Submits jobs that have idempotency keys in a single request, and returns their ids."""
     for spec in specs:
-        with _through(middleware, spec):
+        with through_middleware(middleware, spec):
             pass
 
     def send(option: str) -> list[Json]:

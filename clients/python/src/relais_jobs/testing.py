@@ -126,6 +126,12 @@ class _LocalCluster:
                 job.update(
                     state="failed", error={"type": "worker", "message": "{type}: {message}".format(**body["error"])}
                 )
+                self.handle_failure(job)
+
+    def handle_failure(self, job: Json) -> None:
+        if (handler := job.get("on_complete") or {}).get("only_on_failure") and not job["group"]:
+            ended = {"id": job["id"], "state": "failed", "error": job["error"]["message"]}
+            self.add(handler | {"id": str(uuid.uuid4()), "group": None, "completes": ended})
 
     def next_order(self, job: Json) -> Json:
         job["attempt"] = job["fence"] = len(job["attempts"]) + 1

@@ -1,6 +1,7 @@
 //! Says which queues an entry of the audit trail is about. An admin who has all of them can read it.
 
 use relais_core::ledger::Ledger;
+use relais_protocol::access::document::DocumentKind;
 use relais_protocol::access::token::{Grant, Token};
 use relais_protocol::alerts::alert::Subject;
 use relais_protocol::fields::{Fields, field, of};
@@ -62,7 +63,9 @@ fn of_record(ledger: &Ledger, record: &Record) -> Option<Queues> {
         | Record::Retry { job, .. }
         | Record::Delete { job }
         | Record::StartNow(job)
+        | Record::Rescheduled(job, _)
         | Record::PrioritySet(job, _) => of_job(ledger, *job),
+        Record::SharePaused(queue, ..) => Some(vec![queue.clone().into()]),
         Record::CancelGroup { group, .. } => Some(of_spec(&ledger.group_spec(*group)?.spec)),
         Record::Run(record) => of_job(ledger, record.run),
         Record::Approval(answer) => of_job(ledger, answer.job),
@@ -97,6 +100,7 @@ fn of_subject(ledger: &Ledger, subject: &Subject) -> Option<Queues> {
         Subject::Schedule(name) | Subject::Workflow(name) | Subject::Service(name) => {
             of_schedule(ledger, &ScheduleName::parse(name).ok()?)
         }
+        Subject::Outbox(name) => Some(ledger.document(&DocumentKind::Connection.named(name))?.1.queues.clone()),
         Subject::Node(_)
         | Subject::Majority
         | Subject::Backup

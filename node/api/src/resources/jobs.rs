@@ -14,6 +14,7 @@ mod foreign_files;
 pub(crate) mod groups;
 pub(crate) mod hidden;
 pub(crate) mod logs;
+mod outbox;
 pub(crate) mod progress;
 mod relatives;
 pub(crate) mod resets;
@@ -52,7 +53,7 @@ use std::collections::BTreeMap;
 use utoipa::ToSchema;
 
 /// The query parameters that filter jobs.
-pub(crate) const FILTER_PARAMETERS: [&str; 13] = [
+pub(crate) const FILTER_PARAMETERS: [&str; 15] = [
     "state",
     "queue",
     "label",
@@ -65,6 +66,8 @@ pub(crate) const FILTER_PARAMETERS: [&str; 13] = [
     "group",
     "schedule",
     "task",
+    "namespace",
+    "unique_key",
     "search",
 ];
 /// The value of `submitted_by` for the jobs of the caller.
@@ -192,6 +195,7 @@ pub(crate) fn filter(request: &Request, ledger: &Ledger, names: &NodeNames) -> R
     }
     filter.name = query.one("name")?.map(str::to_owned);
     filter.task = query.one("task")?.map(str::to_owned);
+    filter.namespace = query.one("namespace")?.map(str::to_owned);
     filter.name_is = query.one("name_is")?.map(str::to_owned);
     if filter.name_is.as_deref() == Some("") {
         // It is probably an unset variable, and would select all jobs without a name.
@@ -217,6 +221,10 @@ pub(crate) fn filter(request: &Request, ledger: &Ledger, names: &NodeNames) -> R
         filter.node = Some(
             node.ok_or_else(|| wrong(format!("`node`: there is no node `{name}`; known nodes: {}", names.list())))?,
         );
+    }
+    if let Some(key) = query.one("unique_key")? {
+        let holders = ledger.unique_holders(key).into_iter();
+        filter.ids = Some(holders.filter(|job| filter.passes(job)).map(|job| job.id).collect());
     }
     Ok(filter)
 }

@@ -4,6 +4,7 @@
 //! it.
 
 use crate::auth::long_requests;
+use crate::commit::check_feature;
 use crate::commit::commit_all;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::{Caller, Request};
@@ -12,8 +13,10 @@ use crate::read::NodeNames;
 use crate::resources::jobs::view::{BriefJobView, JobView};
 use crate::schema::Time;
 use crate::{Api, large_work, premises, queue_access, read};
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::Index;
 use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::lease::NAMESPACE_KEY;
 use relais_protocol::jobs::lease::{Lease, LeaseEnd, LeaseGrant, LeaseOutcome, LeaseRequest};
 use relais_protocol::record::Record;
 use relais_protocol::time::UnixMs;
@@ -27,11 +30,13 @@ pub(crate) mod batch;
 mod ends;
 mod failure;
 mod input;
+mod notes;
 mod output;
 mod repeats;
 pub(crate) mod reports;
 mod request;
 
+pub(crate) use notes::delay_ms;
 pub(crate) use request::RawLeaseRequest;
 
 /// How long to wait until this node has applied the new leases.
@@ -72,6 +77,7 @@ pub(crate) async fn lease(api: &Api, request: &Request) -> HandlerResult {
 async fn check_ask(api: &Api, request: &Request, raw: RawLeaseRequest) -> Result<(LeaseRequest, Duration), Problem> {
     let (mut ask, wait) = request::check(raw, api.backend.random())?;
     queue_access::limit_lease(&request.caller, &mut ask)?;
+    check_feature(api, ask.labels.get(NAMESPACE_KEY).map(|_| Feature::IsolatedTasks), "/namespace")?;
     request::check_kinds(api, &ask).await?;
     ask.id = repeats::id(request, &ask).unwrap_or(ask.id);
     Ok((ask, wait))

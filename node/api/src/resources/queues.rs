@@ -5,6 +5,7 @@
 pub(crate) mod change;
 pub(crate) mod rights;
 pub(crate) mod settings;
+pub(crate) mod share_pause;
 
 use crate::commit::{commit, commit_and_wait, wait_until_applied};
 use crate::http::problem::{Problem, ProblemKind};
@@ -27,6 +28,7 @@ use relais_spec::alert::AlertRuleView;
 use relais_spec::json::{self, EmptyBody};
 use serde::Serialize;
 use settings::{CeilingView, RetentionView, ShareLimitsView};
+use share_pause::PauseBody;
 use std::cmp::Reverse;
 use utoipa::ToSchema;
 
@@ -122,6 +124,10 @@ struct ShareRow {
     name: String,
     queued: u64,
     running: u32,
+    /// Omitted unless the share is paused.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    paused_until: Option<schema::Time>,
 }
 
 fn row(queue: QueueView, now: UnixMs) -> QueueRow {
@@ -132,7 +138,12 @@ fn row(queue: QueueView, now: UnixMs) -> QueueRow {
         shares: queue
             .shares
             .into_iter()
-            .map(|share| ShareRow { name: share.name, queued: share.queued, running: share.running })
+            .map(|share| ShareRow {
+                name: share.name,
+                queued: share.queued,
+                running: share.running,
+                paused_until: share.paused_until.map(schema::Time),
+            })
             .collect(),
         weight: queue.config.weight,
         concurrency: queue.config.concurrency,
@@ -246,9 +257,12 @@ pub(crate) async fn set(api: &Api, request: &Request, form: Form) -> HandlerResu
 
 /// `POST /v1/queues/{name}:pause` and `:resume`.
 pub(crate) async fn pause(api: &Api, request: &Request, name: &str, on: bool) -> HandlerResult {
-    json::read_optional::<EmptyBody>(&request.body)?;
+    let body: PauseBody = json::read_optional(&request.body)?;
     let queue = parse_name(name)?;
     let warnings = warnings(api, request, &queue).await;
+    if let Some(record) = body.for_share(api, &queue, on)? {
+        return commit_and_show(api, queue, record, warnings).await;
+    }
     let act = match on {
         true if !request.caller.is_cluster_admin() => QueueCommand::PauseByQueueAdmin,
         true => QueueCommand::Pause(true),
@@ -302,6 +316,10 @@ pub(crate) async fn purge(api: &Api, request: &Request, name: &str) -> HandlerRe
 
 async fn carry_out(api: &Api, queue: QueueName, act: QueueCommand, warnings: Vec<Warning>) -> HandlerResult {
     let record = Record::Queue(Box::new(QueueChange { queue: queue.clone(), act }));
+    commit_and_show(api, queue, record, warnings).await
+}
+
+async fn commit_and_show(api: &Api, queue: QueueName, record: Record, warnings: Vec<Warning>) -> HandlerResult {
     commit_and_wait(api, record).await?;
     match api.backend.ledger().queue(&queue) {
         Some(view) => Response::json(&QueueRow { warnings, ..row(view, api.backend.now()) }),

@@ -8,7 +8,7 @@ use crate::{Api, read, schema};
 use relais_protocol::ids::NodeId;
 use relais_protocol::jobs::job::Job;
 use relais_protocol::jobs::kind::JobKind;
-use relais_protocol::jobs::lease::{TASK_PREFIX, WORKER_GONE_MS, WorkerGroup};
+use relais_protocol::jobs::lease::{NAMESPACE_KEY, TASK_PREFIX, WORKER_GONE_MS, WorkerGroup};
 use relais_protocol::jobs::spec::Labels;
 use relais_protocol::jobs::state::JobState;
 use relais_protocol::message::{Call, Reply};
@@ -31,6 +31,10 @@ struct WorkerView<'a> {
     running: usize,
     /// The time since the worker last requested jobs.
     last_request_ms: Option<u64>,
+    /// Omitted unless the worker has named one.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    namespace: Option<&'a str>,
     /// The queues that the worker takes jobs from. Empty means all queues.
     #[schema(value_type = Vec<String>)]
     queues: BTreeSet<&'a str>,
@@ -80,6 +84,8 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
             view.kinds.extend(kinds.iter().map(String::as_str));
             view.tasks.extend(tasks.iter().filter_map(|task| task.strip_prefix(TASK_PREFIX)));
             view.labels.extend(ask.labels.clone());
+            view.labels.remove(NAMESPACE_KEY);
+            view.namespace = ask.namespace().map(String::as_str);
         }
     }
     Response::json(&WorkerPage { workers: workers.into_values().collect() })
@@ -87,7 +93,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
 
 /// Returns the end of the explanation of a queued external job, if no live worker would take it.
 pub(crate) async fn why_none_takes(api: &Api, job: &Job) -> String {
-    let requires = &job.spec.options().requires;
+    let requires = &*job.requirements_of_worker();
     if job.state != JobState::Queued || job.spec.kind() != JobKind::External {
         return String::new();
     }
@@ -99,8 +105,12 @@ pub(crate) async fn why_none_takes(api: &Api, job: &Job) -> String {
     if groups.iter().any(takes) || leases(api, None).keys().any(|name| !known.contains(name)) {
         return String::new();
     }
+    let namespace = requires.fields.namespace().map(|name| format!(" of namespace `{name}`")).unwrap_or_default();
     match requires.fields.task() {
-        Some(task) => format!("; no worker handles the task `{task}` in queue `{}`", job.spec.queue),
+        _ if requires.fields.avoided_labels().is_some() => {
+            "; the current workers declined it, and its output says why".to_owned()
+        }
+        Some(task) => format!("; no worker{namespace} handles the task `{task}` in queue `{}`", job.spec.queue),
         None => format!("; no worker has requested this kind of job in the last {}", duration_text(WORKER_GONE_MS)),
     }
 }

@@ -171,11 +171,11 @@ fn changes() -> Vec<Operation> {
             .query(&FILTER)
             .query(&[DRY_RUN, ALL])
             .response(200, tally(), "The number of deleted jobs."),
-        operation("PATCH", "/v1/jobs/{id}", "updateJob", "Change a waiting job's priority")
+        operation("PATCH", "/v1/jobs/{id}", "updateJob", "Change a waiting job's priority or start time")
             .served(Permission::Submit, QueueAccess::Job, |api, request| waiting::update(api, request).boxed())
             .idempotent()
             .request_body(schema_of::<JobPatch>())
-            .response(200, job(), "The job with its new priority.")
+            .response(200, job(), "The changed job.")
             .problems(&[409, 422]),
         operation(
             "POST",

@@ -55,7 +55,7 @@ fn one_of(values: &[&str]) -> Value {
 }
 
 /// The filter for jobs, in the same order as in the handler.
-pub(crate) const FILTER: [Parameter; 13] = [
+pub(crate) const FILTER: [Parameter; 15] = [
     parameter(
         "state",
         "Jobs in any of these states. Repeat the parameter, or separate the states with commas.",
@@ -80,6 +80,8 @@ pub(crate) const FILTER: [Parameter; 13] = [
     parameter("group", "Jobs in this group.", || named("Id")),
     parameter("schedule", "Jobs created by the schedule with this name.", || named("QueueName")),
     parameter("task", "Tasks with exactly this name.", any_text),
+    parameter("namespace", "External jobs in this namespace.", any_text),
+    parameter("unique_key", "Jobs that currently hold this unique key.", any_text),
     parameter(
         "search",
         "Jobs that contain this text in their name, command, URL, labels (`KEY=VALUE`), task, arguments or error. Also matches \

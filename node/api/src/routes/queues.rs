@@ -11,6 +11,7 @@ use crate::resources::leases::reports::{
 use crate::resources::leases::{LeaseView, RawLeaseRequest};
 use crate::resources::queues::change::Form;
 use crate::resources::queues::settings::RawQueue;
+use crate::resources::queues::share_pause::PauseBody;
 use crate::resources::queues::{PurgedView, QueuePage, QueueRow};
 use crate::resources::schedules::view::{FiringsView, PreviewView, SchedulePage, ScheduleView};
 use crate::resources::schedules::{TriggerBody, edit};
@@ -75,20 +76,22 @@ fn queues() -> Vec<Operation> {
             })
             .no_content("The queue was deleted. Submitting a job to it creates it again with the default settings.")
             .problems(&[409]),
-        operation("POST", "/v1/queues/{name}:pause", "pauseQueue", "Pause a queue, so that no more of its jobs start")
+        operation("POST", "/v1/queues/{name}:pause", "pauseQueue", "Pause a queue or one of its shares")
             .served(Permission::Admin, QueueAccess::Queue, |api, request| {
                 queues::pause(api, request, &request.object, true).boxed()
             })
             .idempotent()
-            .optional_request_body(schema_of::<EmptyBody>())
-            .response(200, row(), "The queue."),
-        operation("POST", "/v1/queues/{name}:resume", "resumeQueue", "Resume a paused queue")
+            .optional_request_body(schema_of::<PauseBody>())
+            .response(200, row(), "The queue.")
+            .problems(&[409]),
+        operation("POST", "/v1/queues/{name}:resume", "resumeQueue", "Resume a paused queue or share")
             .served(Permission::Admin, QueueAccess::Queue, |api, request| {
                 queues::pause(api, request, &request.object, false).boxed()
             })
             .idempotent()
-            .optional_request_body(schema_of::<EmptyBody>())
-            .response(200, row(), "The queue."),
+            .optional_request_body(schema_of::<PauseBody>())
+            .response(200, row(), "The queue.")
+            .problems(&[409]),
         operation("POST", "/v1/queues/{name}:purge", "purgeQueue", "Cancel all jobs in a queue that haven't started")
             .served(Permission::Admin, QueueAccess::Queue, |api, request| {
                 queues::purge(api, request, &request.object).boxed()

@@ -1,12 +1,14 @@
 //! `relais queues`: lists and configures queues.
 
-use crate::shared::args::ClientOptions;
+use crate::shared::args::{ClientOptions, duration};
 use crate::shared::failure::{Failure, one_line};
 use crate::shared::output::humanize::{format_ms, joined_or, or_dash};
 use crate::shared::output::table::Table;
 use crate::shared::output::{Format, Printer};
 use relais_client::{Client, Request, Response, types};
+use relais_protocol::time::duration_text;
 use serde_json::{Map, Value, json};
+use std::time::Duration;
 
 const PATH: &str = "/v1/queues";
 const SETTINGS: [&str; 12] = [
@@ -83,8 +85,16 @@ Examples:
         settings: Vec<String>,
     },
     /// Pause queues so that no new jobs start; running jobs continue
-    #[command(after_help = "Example:\n  relais queues pause reports")]
+    #[command(
+        after_help = "Examples:\n  relais queues pause reports\n  relais queues pause reports --share acme --for 5m"
+    )]
     Pause {
+        /// Pause only the jobs with this share, such as one customer's
+        #[arg(long, value_name = "NAME", requires = "time")]
+        share: Option<String>,
+        /// How long to pause the share
+        #[arg(long = "for", value_name = "DURATION", value_parser = duration, requires = "share")]
+        time: Option<Duration>,
         /// The names of the queues
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
@@ -92,6 +102,9 @@ Examples:
     /// Resume paused queues
     #[command(after_help = "Example:\n  relais queues resume reports")]
     Resume {
+        /// End the pause of this share instead
+        #[arg(long, value_name = "NAME")]
+        share: Option<String>,
         /// The names of the queues
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
@@ -121,18 +134,29 @@ impl Queues {
                 print_queue(printer, &client.send(&Request::get(format!("{PATH}/{}", check_name(&name)?))).await?)?;
             }
             Command::Set { name, settings } => set(printer, &client, &name, &settings).await?,
-            Command::Pause { names } => {
-                for_each(printer, &client, &names, "pause", |_| "is paused".to_owned()).await?;
+            Command::Pause { names, share, time } => {
+                let time = time.map(|time| duration_text(time.as_millis() as u64));
+                let (body, done) = match share.zip(time) {
+                    Some((share, time)) => {
+                        (json!({"share": share, "for": time}), format!("holds back share {share} for {time}"))
+                    }
+                    None => (json!({}), "is paused".to_owned()),
+                };
+                for_each(printer, &client, &names, "pause", &body, |_| done.clone()).await?;
             }
-            Command::Resume { names } => {
-                for_each(printer, &client, &names, "resume", |_| "was resumed".to_owned()).await?;
+            Command::Resume { names, share } => {
+                let (body, done) = match share {
+                    Some(share) => (json!({"share": share}), format!("no longer holds back share {share}")),
+                    None => (json!({}), "was resumed".to_owned()),
+                };
+                for_each(printer, &client, &names, "resume", &body, |_| done.clone()).await?;
             }
             Command::Purge { names } => {
                 let describe = |body: &Value| match body["cancelled"].as_u64() {
                     Some(1) => "was purged; 1 job was cancelled".to_owned(),
                     count => format!("was purged; {} jobs were cancelled", count.unwrap_or(0)),
                 };
-                for_each(printer, &client, &names, "purge", describe).await?;
+                for_each(printer, &client, &names, "purge", &json!({}), describe).await?;
             }
             Command::Delete { name } => {
                 client.send(&Request::delete(format!("{PATH}/{}", check_name(&name)?))).await?;
@@ -223,11 +247,12 @@ async fn for_each(
     client: &Client,
     names: &[String],
     action: &str,
+    body: &Value,
     describe: impl Fn(&Value) -> String,
 ) -> Result<(), Failure> {
     for name in names {
         let path = format!("{PATH}/{}:{action}", check_name(name)?);
-        let response = client.send(&Request::post(path, json!({}).to_string())).await?;
+        let response = client.send(&Request::post(path, body.to_string())).await?;
         match printer.format {
             Format::Json | Format::Jsonl => printer.json(&response)?,
             Format::Quiet => printer.line(name)?,

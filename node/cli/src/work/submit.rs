@@ -7,7 +7,7 @@ mod batch;
 pub(crate) mod files;
 pub(crate) mod input;
 mod spec;
-mod start_time;
+pub(crate) mod start_time;
 mod warnings;
 pub(crate) mod work;
 

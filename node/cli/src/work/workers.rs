@@ -49,10 +49,18 @@ impl Workers {
                 printer.note("no external workers are connected; to list the nodes, use `relais nodes`")
             }
             Format::Table => {
-                let mut table = Table::new(printer, &["NAME", "RUNNING", "QUEUES", "OFFERS"]);
-                for Worker { name, running, last_request_ms, queues, kinds, tasks, .. } in &workers {
+                let mut table = Table::new(printer, &["NAME", "RUNNING", "NAMESPACE", "QUEUES", "OFFERS"]);
+                for Worker { name, running, last_request_ms, namespace, queues, kinds, tasks, .. } in &workers {
                     let queues = listed(queues, if last_request_ms.is_some() { "all" } else { "-" });
-                    table.row([name, &running.to_string(), &queues, &listed(&[&kinds[..], tasks].concat(), "-")]);
+                    let namespace =
+                        namespace.as_deref().unwrap_or(if last_request_ms.is_some() { "default" } else { "-" });
+                    table.row([
+                        name.as_str(),
+                        &running.to_string(),
+                        namespace,
+                        &queues,
+                        &listed(&[&kinds[..], tasks].concat(), "-"),
+                    ]);
                 }
                 table.print()?;
             }

@@ -2,8 +2,8 @@
 
 use super::Context::{Defaults, FollowUp, Schedule, Step};
 use super::types::{
-    duration, integer, job, json, json_object, labels, like, list, map, name, octal, or_secret, plain, record, text,
-    text_of_length, verbatim,
+    duration, flag, integer, job, json, json_object, labels, like, list, map, name, octal, or_secret, plain, record,
+    text, text_of_length, verbatim,
 };
 use super::{Change, Context, Field, Type};
 use crate::fields::{FieldErrors, push};
@@ -79,6 +79,12 @@ fn of_identity() -> Vec<Field> {
         )
         .also_without_worker()
         .also_for_services(),
+        Field::new(
+            "namespace",
+            text_of_length(1..=NAME_CHARS_MAX),
+            "The application or environment whose workers run the job. Each namespace has its own keys and alerts.",
+        )
+        .only_if(|kind| kind == JobKind::External),
         Field::new("labels", labels(), "Labels to filter by.")
             .also_without_worker()
             .also_for_services()
@@ -162,6 +168,9 @@ fn of_attempts() -> Vec<Field> {
             "The secrets that an external worker receives. Maps a name of your choice to the name of a stored secret.",
         )
         .only_if(|kind| kind == JobKind::External),
+        Field::new("drop_payload", flag(), "Deletes the payload as soon as the job succeeds.")
+            .only_if(|kind| kind == JobKind::External)
+            .not_in(Step, "is not supported in a step, because a run can be retried; remove it"),
         Field::new("timeout", duration(), "The time limit for each attempt; unlimited by default."),
         Field::new("grace", duration(), "The time between SIGTERM and SIGKILL: 5s by default, 1h at most.")
             .only_if(JobKind::takes_grace)
@@ -352,6 +361,13 @@ fn of_end() -> Vec<Field> {
             .never_merged()
             .not_in(FollowUp, "can't be nested; for a chain, use a batch with `depends_on`")
             .not_in(Step, "is not supported in a step; add another step with `needs: {NAME: finished}`"),
+        Field::new(
+            "only_on_failure",
+            flag(),
+            "Only valid inside `on_complete`. The follow-up is submitted only if the main job fails or expires.",
+        )
+        .not_cloned()
+        .not_in(Step, "is not supported in a step; add another step with `needs: {NAME: failed}`"),
         Field::new("notify", notify, "Notifies another program when the job finishes.").also_merged_by(Change::Clone),
         alert()
             .also_without_worker()

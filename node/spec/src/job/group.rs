@@ -7,6 +7,7 @@ use crate::job::raw::{RawArray, RawSpec};
 use crate::job::{ValidSpec, check_raw, read_raw};
 use relais_formats::Payload;
 use relais_formats::check_array_input;
+use relais_protocol::fields::field;
 use relais_protocol::jobs::group::{ARRAY_PAYLOAD_BYTES_MAX, GroupSize, INPUTS_BYTES_MAX, MEMBERS_MAX};
 use relais_protocol::jobs::kind::JobKind;
 use relais_protocol::jobs::spec::JobSpec;
@@ -136,7 +137,10 @@ pub(super) fn on_complete(raw: &RawSpec<'_>, errors: &mut FieldErrors) -> Option
     let text = raw.on_complete?.get();
     let checked = read_raw(text.as_bytes()).and_then(|follows| {
         // These two are refused below. A further job stays unread, so the recursion ends here, however long the chain is.
-        check_raw(RawSpec { on_complete: None, array: None, ..follows }, None)
+        let only_on_failure = follows.only_on_failure == Some(true);
+        let mut valid = check_raw(RawSpec { on_complete: None, array: None, only_on_failure: None, ..follows }, None)?;
+        valid.spec.fields.extend(only_on_failure.then_some(field::OnlyOnFailure(())));
+        Ok(valid)
     });
     let follows = checked.map_err(|error| errors.extend(error.errors_under("/on_complete"))).ok()?;
 

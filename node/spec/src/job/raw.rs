@@ -66,6 +66,10 @@ pub struct RawSpec<'a> {
     pub(crate) array: Option<Object<RawArray<'a>>>,
     #[serde(borrow)]
     pub(crate) on_complete: Option<&'a RawValue>,
+    pub(crate) only_on_failure: Option<bool>,
+    #[serde(borrow)]
+    pub(crate) namespace: Option<Text<'a>>,
+    pub(crate) drop_payload: Option<bool>,
     pub(crate) secrets: Option<Labels>,
     pub(crate) labels: Option<Labels>,
     #[serde(borrow)]

@@ -11,8 +11,8 @@ use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::jobs::job::ErrorKind;
 use relais_protocol::jobs::kind::JobKind;
 use relais_protocol::jobs::spec::{
-    ATTEMPTS_MAX, Concurrency, Dependency, Jitter, JobOptions, JobSpec, NAME_CHARS_MAX, OnConflict, OnDisconnect,
-    OnLost, Placement, QueueName, Requires, RetryPolicy, StartTime, Unique,
+    ATTEMPTS_MAX, Concurrency, DEFAULT_NAMESPACE, Dependency, Jitter, JobOptions, JobSpec, NAME_CHARS_MAX, OnConflict,
+    OnDisconnect, OnLost, Placement, QueueName, Requires, RetryPolicy, StartTime, Unique,
 };
 use relais_protocol::jobs::webhook::{SECRET_CHARS_MAX, URL_CHARS_MAX, Webhook};
 use relais_protocol::json_text::Text;
@@ -67,8 +67,9 @@ pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut 
         .with_optional(raw.unique.as_ref().and_then(|unique| unique_scope(&unique.0, errors)))
         .with_optional(debounce(&raw, has_parents, errors))
         .with_optional(raw.secrets.and_then(|named| secrets(named, is_external, errors)))
+        .with_optional((raw.drop_payload == Some(true)).then_some(field::DropsPayload(())))
         .with_optional(raw.alert.and_then(|alert| alert.0.check(errors)));
-    let options = JobOptions {
+    let mut options = JobOptions {
         start,
         expires_at: expiry(raw.expires_at.as_ref(), start, errors),
         timeout_ms: timeout(raw.timeout.as_ref(), errors),
@@ -103,6 +104,14 @@ pub(crate) fn apply(raw: RawSpec<'_>, depends_on: Vec<Dependency>, errors: &mut 
         let wrong = if is_external { task_error(task) } else { Some("is only valid for `external` jobs") };
         wrong.into_iter().for_each(|why| push(errors, "/requires/task", why));
     }
+    if let Some(namespace) = raw.namespace.filter(|name| name.0 != DEFAULT_NAMESPACE) {
+        let wrong = if is_external { namespace_error(&namespace.0) } else { Some("is only valid for `external` jobs") };
+        wrong.into_iter().for_each(|why| push(errors, "/namespace", why));
+        options.requires.fields.set(field::Namespace(namespace.0.into_owned()));
+    }
+    if fields.drops_payload().is_some() && !is_external {
+        push(errors, "/drop_payload", "is only valid for `external` jobs");
+    }
     let spec = JobSpec {
         kind: raw.kind?.0.into_owned(),
         queue: queue(raw.queue.as_ref(), errors),
@@ -134,6 +143,13 @@ pub fn task_error(name: &str) -> Option<&'static str> {
     let is_valid =
         (1..=NAME_CHARS_MAX).contains(&name.len()) && !name.contains(|c: char| c.is_control() || c.is_whitespace());
     (!is_valid).then_some("must be a task name: 1 to 200 bytes, without spaces")
+}
+
+/// Returns why `name` can't be the name of a namespace.
+#[must_use]
+pub fn namespace_error(name: &str) -> Option<&'static str> {
+    let is_valid = (1..=NAME_CHARS_MAX).contains(&name.chars().count()) && !name.contains(char::is_control);
+    (!is_valid).then_some("must be 1 to 200 characters long, with no control characters")
 }
 
 fn name(name: Option<&Text<'_>>, errors: &mut FieldErrors) -> String {

@@ -73,5 +73,12 @@ fn why_unserved(ledger: &Ledger, queue: &QueueName, workers: &[WorkerGroup]) -> 
         .task()
         .map_or_else(|| "the queue's external jobs".to_owned(), |task| format!("the task `{task}`"));
     let labels = if unserved.labels.is_empty() { "" } else { " with the required labels" };
-    Some(format!("no worker{labels} is available to run {what}; start one for the queue `{queue}`"))
+    let namespace = unserved.fields.namespace().map(|name| format!(" in the namespace `{name}`")).unwrap_or_default();
+    if unserved.fields.avoided_labels().is_some() {
+        return Some(format!(
+            "the workers{namespace} declined a call of {what}, and its output says why; deploy a worker for the queue `{queue}` \
+             that accepts it, or cancel the job"
+        ));
+    }
+    Some(format!("no worker{labels} is available to run {what}{namespace}; start one for the queue `{queue}`"))
 }

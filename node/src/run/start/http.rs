@@ -85,6 +85,7 @@ pub(super) fn serve(
         tracing::warn!(%error, "`relais token create --data-dir` will not work until the next start");
     }
     services.forwarding.set_api(&api);
+    services.outboxes.set_api(&api);
     vital::spawn(&node.runtime, "scopes", relais_api::keep_definitions_scoped(Arc::downgrade(&api)));
     let handle = server.handle();
     let serving = actix_rt::spawn(server);

@@ -34,6 +34,7 @@ impl WorkerRights<'_> {
         match record {
             Record::FilesKept(job, fence, _)
             | Record::InstanceHealthy(job, fence)
+            | Record::InstanceDraining(job, fence)
             | Record::InstanceProven(job, fence) => was_assigned(*job, *fence),
             Record::JobCheckpoint(checkpoint) => was_assigned(checkpoint.job, checkpoint.fence),
             Record::FilePiece(piece) => self.may_store(piece),

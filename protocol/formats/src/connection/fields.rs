@@ -16,6 +16,7 @@ use std::time::Duration;
 const SERVERS: &[&str] = &["sftp", "postgres", "mysql", "mssql"];
 const LOGINS: &[&str] = &["http", "sftp", "postgres", "mysql", "mssql"];
 const DATABASE_SERVERS: &[&str] = &["postgres", "mysql", "mssql"];
+const OUTBOXES: &[&str] = &["postgres", "mysql", "sqlite"];
 const BUCKETS: &[&str] = &["s3", "gcs"];
 const S3: &[&str] = &["s3"];
 const AZURE: &[&str] = &["azure"];
@@ -63,6 +64,10 @@ record! {
         database: Templated<String> = identifier().only_for(DATABASE_SERVERS),
         /// If `true`, anyone with access to the connection can run SQL. If `false`, nobody can. If omitted, only admins can.
         sql: Templated<bool> = flag().only_for(&["postgres", "mysql", "mssql", "sqlite"]),
+        /// The table from which Relais submits the jobs that an application inserts in its own transactions.
+        outbox: Templated<Vec<String>> = custom(types::one_or_more(), crate::copy::fields::table).only_for(OUTBOXES),
+        /// The kinds of job that the outbox accepts; only `external` by default.
+        outbox_kinds: Templated<Vec<String>> = custom(types::one_or_more(), job_kinds).only_for(OUTBOXES),
         /// The SFTP server's public host key.
         host_key: Templated<String> = text().only_for(SFTP),
         /// The SFTP user's private key.
@@ -160,6 +165,17 @@ fn certificates(text: &str) -> Result<String, String> {
         );
     }
     Ok(text.to_owned())
+}
+
+fn job_kinds(field: &Input) -> Parsed<Vec<String>> {
+    let kinds = match field.json().is_list() {
+        true => field.list(|kind| kind.word("._-"))?,
+        false => field.word("._-,")?.split(',').map(str::to_owned).collect(),
+    };
+    if kinds.is_empty() || kinds.iter().any(String::is_empty) {
+        return Err(field.invalid("list at least one kind of job, such as external,http"));
+    }
+    Ok(kinds)
 }
 
 fn node_labels(labels: &Input) -> Parsed<BTreeMap<String, String>> {

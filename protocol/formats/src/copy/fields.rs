@@ -269,7 +269,7 @@ fn query(text: &str) -> Result<String, String> {
     Ok(query.to_owned())
 }
 
-fn table(field: &Input) -> Parsed<Vec<String>> {
+pub(crate) fn table(field: &Input) -> Parsed<Vec<String>> {
     let names = match field.json().is_list() {
         true => field.list(Input::identifier)?,
         false => field.identifier()?.split('.').map(str::to_owned).collect(),

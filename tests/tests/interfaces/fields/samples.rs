@@ -39,7 +39,7 @@ fn with_fields_of_jobs(parent: &str) -> Vec<Value> {
         json!({"array": {"inputs": ["a"]}}),
         json!({"run_at": "2099-01-01T00:00:00Z", "expires_at": "2099-01-02T00:00:00Z"}),
         json!({"debounce": {"key": "1.10", "delay": "1h", "max_wait": "2h"}}),
-        json!({"on_complete": {"kind": "exec", "payload": {"command": ["echo", "1.10"]}}}),
+        json!({"on_complete": {"kind": "exec", "payload": {"command": ["echo", "1.10"]}, "only_on_failure": true}}),
         json!({"idempotency_key": "1.10"}),
         json!({"ref": "1.10"}),
         json!({"depends_on": [{"id": parent, "on": "finished"}]}),
@@ -67,7 +67,7 @@ fn with_payloads() -> Vec<Value> {
         json!({"kind": "relais.message", "payload": {"to": [NAME], "text": "1.10", "subject": "2.50"},
             "retry": {"max_attempts": 2, "jitter": "none"}}),
         json!({"kind": "external", "payload": {"args": [1, null]}, "requires": {"task": "1.10"},
-            "secrets": {"key": NAME}}),
+            "secrets": {"key": NAME}, "namespace": "1.10", "drop_payload": true}),
     ]
 }
 

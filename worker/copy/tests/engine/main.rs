@@ -16,6 +16,7 @@ mod modes;
 mod mssql;
 mod nights;
 mod node;
+mod outbox;
 mod pairs;
 mod proxy;
 mod random_trees;

@@ -4,6 +4,8 @@ mod balancer;
 mod notify;
 mod port;
 
+pub use notify::DrainingInstances;
+
 use crate::executor::Task;
 use crate::lease::AttemptLease;
 use crate::spawner::{ProcessSpec, RunAs, Spawner};
@@ -130,13 +132,17 @@ pub(super) struct Sensors {
 
 impl Sensors {
     /// Sets them up if the task is an instance, and adds the variables that its process needs to `env`.
-    pub(super) async fn prepare(task: &Task, env: &mut Vec<(String, String)>) -> std::io::Result<Self> {
+    pub(super) async fn prepare(
+        task: &Task,
+        env: &mut Vec<(String, String)>,
+        draining: &DrainingInstances,
+    ) -> std::io::Result<Self> {
         let mut sensors = Self::default();
         let Some(instance) = JobRole::of_order(&task.fields).instance() else { return Ok(sensors) };
         let probe = instance.of.health.as_ref().map(|check| &check.probe);
 
         if probe == Some(&Probe::Notify) {
-            sensors.notify = Some(NotifySocket::open(task.job, env)?);
+            sensors.notify = Some(NotifySocket::open((task.job, task.fence), env, draining)?);
         } else if let Some(port) = instance.of.port {
             let is_probed = matches!(probe, Some(Probe::Http(probed, _) | Probe::Tcp(probed)) if *probed == port);
             sensors.port = Some(PortWatch::begin(port, task.job, is_probed).await?);

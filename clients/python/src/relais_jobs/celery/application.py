@@ -31,7 +31,7 @@ from ..worker_config import Config, usable_cores
 from . import applying, beat, inspection, messages, routing, scheduled
 from .backend import Backend
 from .chords import CHORD_TASK
-from .client import NAMESPACE_LABEL, client_of
+from .client import client_of
 from .execution import Execution
 from .history import history_of
 from .records import RECORD_TASK
@@ -44,12 +44,6 @@ SETTINGS = (
     "settings, these are usually CELERY_BROKER_TRANSPORT and CELERY_RESULT_BACKEND)"
 )
 CLUSTER_QUEUE = "default"
-# Only an application without a broker URL sends jobs that a worker of another namespace can receive.
-FOREIGN_JOB = (
-    "releasing job %s because it belongs to the default namespace, not `%s`; in the sending application, use a "
-    "broker_url such as relais://NODE/NAMESPACE"
-)
-FOREIGN_DELAY = "200ms"
 
 log = logging.getLogger("relais_jobs")
 
@@ -109,7 +103,6 @@ class CeleryApplication(Application):
         self.queues = self._queues_to_consume(config)
         concurrency = config.concurrency or conf.worker_concurrency
         labels = {
-            NAMESPACE_LABEL: self.cluster.namespace,
             inspection.APP_LABEL: inspection.name_of(self.celery) or "",
             inspection.CONCURRENCY_LABEL: str(concurrency or usable_cores()),
             inspection.STARTED_LABEL: str(int(time.time())),
@@ -176,9 +169,6 @@ class CeleryApplication(Application):
         order = execution.order_of({**job, "payload": {}})
         if order["task"] == RECORD_TASK:
             return order
-        if not self.cluster.owns(job):
-            log.error(FOREIGN_JOB, job["id"], self.cluster.namespace)
-            return order | {"is_foreign": True}
 
         payload = job["payload"] if isinstance(job["payload"], dict) else {"args": [job["payload"]]}
         order["secrets"] |= payload.pop("env", {})
@@ -218,8 +208,6 @@ class CeleryApplication(Application):
     def call(self, order: Json, job: CurrentJob) -> End:
         if job.task == RECORD_TASK:
             return End("complete", {})
-        if order.get("is_foreign"):
-            return End("release", {"delay": FOREIGN_DELAY})
         return Execution(self.celery, self.cluster, self.sender.hostname, order, job).run()
 
     def soft_timeout_error(self, seconds: float) -> Exception:

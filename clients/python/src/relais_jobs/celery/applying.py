@@ -5,10 +5,10 @@ from __future__ import annotations
 from typing import Any
 
 from .. import schedules
+from ..app import DEFAULT_NAMESPACE
 from ..errors import RelaisError
 from ..values import Json
 from . import beat, routing, scheduled
-from .broker_url import DEFAULT_NAMESPACE
 from .client import Client, namespace_of
 
 

@@ -12,10 +12,10 @@ import re
 from typing import NamedTuple
 from urllib.parse import parse_qs, unquote
 
+from ..app import DEFAULT_NAMESPACE
 from ..errors import RelaisError
 from ..settings import DEFAULT_PORT
 
-DEFAULT_NAMESPACE = "default"
 NAMESPACE_CHARS_MAX = 200
 SCHEMES = {"relais": "http", "relaiss": "https"}
 # Redis uses database 0, and RabbitMQ the virtual host `/`, unless the URL names another.

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import functools
-import os
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 from urllib.parse import quote
 
 from ..app import Relais
 from ..errors import RelaisError
-from ..settings import TEST_ADDR
+from ..settings import has_test_node
 from ..transport import HttpTransport
 from ..values import Json
 from . import broker_url
@@ -19,6 +18,7 @@ from .broker_url import BrokerUrl
 # These keys of `broker_transport_options` are arguments of the client.
 CLIENT_OPTIONS = ("addr", "token", "ca", "retry_for")
 PAGE_JOBS = 500
+# Results are looked up by this label, which the jobs of every version have.
 NAMESPACE_LABEL = "celery_namespace"
 
 
@@ -27,9 +27,8 @@ class Client(Relais):
 
     def __init__(self, url: BrokerUrl, options: Json) -> None:
         arguments: Json = {"addr": url.addresses or None, **options}
-        super().__init__(**arguments)
+        super().__init__(namespace=url.namespace, **arguments)
         self.url = url
-        self.namespace = url.namespace
         if url.is_for_tests:
             self.connect = functools.partial(_connect_in_tests, self.connect)
 
@@ -41,10 +40,6 @@ class Client(Relais):
 def namespace_of(job: Json) -> str | None:
     namespace: str | None = (job.get("labels") or {}).get(NAMESPACE_LABEL)
     return namespace
-
-
-def has_test_node() -> bool:
-    return bool(os.environ.get(TEST_ADDR))
 
 
 def _connect_in_tests(connect: Callable[[], HttpTransport]) -> HttpTransport:

@@ -14,7 +14,7 @@ from kombu.utils.functional import maybe_list
 
 from ..values import Json
 from . import messages, routing
-from .client import NAMESPACE_LABEL, Client, list_jobs
+from .client import Client, list_jobs
 from .records import RECORD_TASK
 
 # A worker describes itself with these labels.
@@ -73,7 +73,7 @@ class Inspection:
             jobs = self._jobs_of(worker)
             return any(not self.own_tasks or job["requires"]["task"] in self.own_tasks for job in jobs)
 
-        if labels.get(NAMESPACE_LABEL, self.client.namespace) != self.client.namespace:
+        if worker.get("namespace", self.client.namespace) != self.client.namespace:
             return False
         # Applications can share a name, and also the tasks of a library, so both have to match as far as they are known.
         own_name, worker_name = name_of(self.app), labels.get(APP_LABEL)

@@ -95,9 +95,6 @@ def job_of(client: Client, message: Message, task: str) -> Json:
         "labels": {NAMESPACE_LABEL: client.namespace},
     }
 
-    # Workers of version 0.8 have no namespace, and must keep serving an application that has no URL.
-    if client.url.scheme:
-        job["requires"]["labels"] = {NAMESPACE_LABEL: client.namespace}
     if "id" in message.headers:
         job["labels"][ID_LABEL] = message.id
         if group := message.headers.get("group"):
@@ -107,7 +104,7 @@ def job_of(client: Client, message: Message, task: str) -> Json:
     # Retention keeps the jobs on which a waiting job depends.
     if parts := payload["celery"].get("parts"):
         job["depends_on"] = [{"id": id, "on": "finished"} for id in parts]
-    return job
+    return client.in_namespace(job)
 
 
 def _payload_of(client: Client, message: Message, queue: str) -> Json:

@@ -13,11 +13,11 @@ from kombu.compression import decompress
 from kombu.serialization import loads
 from kombu.utils.functional import LRUCache
 
+from ..app import DEFAULT_NAMESPACE
 from ..errors import RequestRefused
 from ..submits import new_key
 from ..values import encode
 from . import delivery, messages, records, routing
-from .broker_url import DEFAULT_NAMESPACE
 from .client import NAMESPACE_LABEL, Client, label_filter
 from .messages import ID_LABEL, Message
 from .task_states import REVOCATION, WAITING, is_open, is_record, is_revocation, jobs_of

@@ -15,9 +15,10 @@ from kombu.transport import base, memory
 from kombu.utils.functional import maybe_list
 
 from ..errors import Unreachable
+from ..settings import has_test_node
 from ..values import Json, encode
 from . import broker_url, publishing, routing
-from .client import NAMESPACE_LABEL, client_for, has_test_node, label_filter
+from .client import NAMESPACE_LABEL, client_for, label_filter
 from .inspection import Inspection
 from .messages import Message
 from .task_states import WAITING

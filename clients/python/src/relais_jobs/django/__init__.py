@@ -10,12 +10,22 @@ from typing import TYPE_CHECKING, Any
 
 from ..django_middleware import Django, adopt
 from ._startup import app_of_backend, prepare
-from ._submits import as_task, enqueue_on_commit, on_commit, task_options
+from ._submits import as_task, enqueue_on_commit, on_commit, submit_in_transaction, task_options
 
 if TYPE_CHECKING:
     from ._backend import RelaisBackend
 
-__all__ = ["Django", "RelaisBackend", "adopt", "as_task", "enqueue_on_commit", "on_commit", "prepare", "task_options"]
+__all__ = [
+    "Django",
+    "RelaisBackend",
+    "adopt",
+    "as_task",
+    "enqueue_on_commit",
+    "on_commit",
+    "prepare",
+    "submit_in_transaction",
+    "task_options",
+]
 
 
 def __getattr__(name: str) -> Any:

@@ -40,8 +40,8 @@ _definitions: dict[Callable[..., Any], Any] = {}
 class RelaisBackend(BaseBackend):  # type: ignore[misc]
     """A `django.tasks` backend that runs tasks on Relais.
 
-    OPTIONS accepts either `app` or the client settings `addr`, `token` and `ca`. It also accepts job options, such as
-    `retries`, which apply to all of the backend's tasks.
+    OPTIONS accepts either `app` or the client settings `addr`, `token`, `ca` and `namespace`. It also accepts job
+    options, such as `retries`, which apply to all of the backend's tasks.
     """
 
     supports_defer = True
@@ -52,7 +52,7 @@ class RelaisBackend(BaseBackend):  # type: ignore[misc]
     def __init__(self, alias: str, params: Json) -> None:
         super().__init__(alias, params)
         options: Any = dict(self.options)
-        client = {name: options.pop(name) for name in ("addr", "token", "ca") if name in options}
+        client = {name: options.pop(name) for name in ("addr", "token", "ca", "namespace") if name in options}
 
         app = import_string(options.pop("app")) if "app" in options else _apps.setdefault(alias, Relais(**client))
         if not isinstance(app, Relais):
@@ -65,6 +65,8 @@ class RelaisBackend(BaseBackend):  # type: ignore[misc]
 
         self.app: Relais = app
         self.job_options: Options = options
+        # `using` can send any task to any of the backend's queues.
+        app.other_queues.update(self.queues)
         _add_middleware(app)
 
     def validate_task(self, task: Any) -> None:
@@ -184,7 +186,7 @@ def _function_of(task: Any) -> Callable[..., Any]:
 
     as_called = functools.partial(task.func, None) if task.takes_context else task.func
     as_called.__module__ = task.func.__module__
-    vars(run).update(__wrapped__=as_called, django_task=task)
+    vars(run).update(__wrapped__=as_called, relais_called=as_called, django_task=task)
     return run
 
 

@@ -1,4 +1,4 @@
-"""Per-task options for `django.tasks`, and helpers that submit a task when a transaction commits."""
+"""Per-task options for `django.tasks`, and helpers that tie a task to a transaction."""
 
 from __future__ import annotations
 
@@ -6,9 +6,10 @@ import copy
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from django.db import transaction
+from django.db import DatabaseError, transaction
 
 from .. import options as job_options
+from .. import outbox
 from ..chains import Call, Chain
 from ..lazy import snapshot
 from ..options import Options
@@ -54,6 +55,33 @@ def on_commit(work: Call[Any] | Chain, *, using: str | None = None) -> None:
     # A wrong call must raise while the transaction can still be rolled back.
     work.check()
     transaction.on_commit(work.submit, using=using)
+
+
+def submit_in_transaction(call: Call[Any], *, using: str | None = None, table: str = outbox.TABLE) -> None:
+    """Stores a call in the outbox of database `using`. It becomes a job if, and only if, the transaction commits."""
+    row = outbox.Row(call)
+    if row.is_in_test:
+        transaction.on_commit(row.submit_in_test, using=using)
+        return
+
+    connection = transaction.get_connection(using)
+    quoted = ".".join(map(connection.ops.quote_name, table.split(".")))
+
+    def execute(statement: str, *values: str) -> None:
+        with connection.cursor() as cursor:
+            cursor.execute(statement, values)
+
+    def delete() -> None:
+        execute(f"DELETE FROM {quoted} WHERE id = %s", row.id)
+
+    try:
+        execute(f"INSERT INTO {quoted} (id, job) VALUES (%s, %s)", row.id, row.job)
+    except DatabaseError as error:
+        outbox.explain_missing_table(error, table)
+        raise
+    # With manual transaction management, Django can't tell when the commit happens.
+    if connection.in_atomic_block or connection.get_autocommit():
+        transaction.on_commit(lambda: row.submit_early(delete), using=using)
 
 
 def enqueue_on_commit(task: Any, /, *args: Any, **kwargs: Any) -> None:

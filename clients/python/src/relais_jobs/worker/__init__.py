@@ -60,6 +60,9 @@ class Worker:
         self.bell.setblocking(False)
         self.selector.register(ringing, selectors.EVENT_READ, lambda _: ringing.recv(4096))
 
+        queues = ", ".join(config.queues)
+        log.info("consuming these queues in the namespace %s: %s", self.app.client.namespace, queues)
+
         self.is_ready = False
         self.is_stopping = False
         self.has_got_signal = False
@@ -160,6 +163,8 @@ class Worker:
         log.info("waiting for running tasks to finish before exiting")
         self.is_stopping = True
         self.service.notify("STOPPING=1")
+        # A node then starts the worker's replacement at once.
+        self.service.notify("X_RELAIS_DRAINING=1")
         self.farewell.start()
         for feed in self.feeds:
             feed.pool.is_stopping = True

@@ -21,6 +21,10 @@ LEASE_MARGIN, LEASE_MARGIN_SHARE = 1.0, 0.2
 TIMEOUT_MARGIN = 0.8
 # The end of an attempt that has timed out. Heartbeats after the limit tell the cluster so, and continue until it agrees.
 TIMED_OUT = End("heartbeat", {})
+# An attempt that outlasts its timeout reports a failure instead. This many seconds after the limit, the cluster surely
+# agrees that it is a timeout.
+OUTLASTED_AFTER = 1.0
+OUTLASTED = failure("Stopped", "the task was stopped when it reached its time limit")
 
 
 class Piece(NamedTuple):
@@ -49,6 +53,10 @@ class Attempt:
         self.has_begun = False
         self.has_used_programs = False
         self.is_cancelled = False
+        self.has_lost_lease = False
+        # Whether it has asked the cluster to hold back its retry after a timeout, and whether the cluster has agreed.
+        self.wants_to_outlast = False
+        self.may_outlast = False
 
         # Once it was told to stop: the end that it gets unless it succeeds, and why.
         self.stop: End | None = None
@@ -93,7 +101,8 @@ class Attempt:
     @property
     def deadline(self) -> float:
         """The task must stop before its lease or timeout expires, because another attempt could start after that."""
-        return min(math.inf if self.outlives_lease else self.lease_ends_at, self.timeout_at + TIMEOUT_MARGIN)
+        lease_end = math.inf if self.outlives_lease else self.lease_ends_at
+        return lease_end if self.may_outlast else min(lease_end, self.timeout_at + TIMEOUT_MARGIN)
 
     def write(self, stream: str, text: str) -> None:
         for start in range(0, len(text), PIECE_CHARS_MAX):
@@ -108,16 +117,20 @@ class Attempt:
         pause = min(NEWS_EVERY if self.news or self.pieces else HEARTBEAT_EVERY, self.lease_seconds / 6)
         if self.end is TIMED_OUT:
             return bool(self.pieces) or now >= self.reported_at + NEWS_EVERY
-        return self.end is not None or is_full or now >= self.reported_at + pause
+        is_asking = self.wants_to_outlast and not self.may_outlast
+        return self.end is not None or is_full or is_asking or now >= self.reported_at + pause
 
-    def reports(self, bytes_max: int) -> list[Report]:
+    def reports(self, bytes_max: int, now: float) -> list[Report]:
         """Returns the next reports to send.
 
         The final report waits until the remaining output fits into it, and never precedes a pending checkpoint.
         """
         output, sent = self._output(min(bytes_max, REPORT_BYTES_MAX))
+        if self.end is TIMED_OUT and self.wants_to_outlast and now >= self.timeout_at + OUTLASTED_AFTER:
+            self.end = OUTLASTED
         if self.end is None or self.end is TIMED_OUT or sent < self.written:
-            return [Report(self, "heartbeat", self.news | output, sent, False)]
+            request = {"outlast_timeout": True} if self.wants_to_outlast else {}
+            return [Report(self, "heartbeat", self.news | output | request, sent, False)]
         end = Report(self, self.end.action, self.end.body | output, sent, True)
         if "checkpoint" in self.news and self.end.action != "complete":
             return [Report(self, "heartbeat", {"checkpoint": self.news["checkpoint"]}, 0, False), end]
@@ -140,6 +153,7 @@ class Attempt:
 
     def accepted(self, report: Report, sent_at: float) -> None:
         self.renewed_at = max(self.renewed_at, sent_at)
+        self.may_outlast |= "outlast_timeout" in report.body
         self.news = {field: text for field, text in self.news.items() if report.body.get(field) != text}
         while self.pieces and self.pieces[0].stop <= report.sent:
             self.pieces.popleft()

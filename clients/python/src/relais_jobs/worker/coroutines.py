@@ -28,6 +28,7 @@ PIECE_CHARS = 16_000
 # If the work of an attempt goes on for so many seconds after its end, the process is replaced.
 SETTLE_LIMIT = 1.0
 LOOK_EVERY = 0.02
+SHOW_LIFE_EVERY = 1.0
 # Unlike `RELEASE`, this does not fail a task that runs at most once.
 NOT_BEGUN = End("release", {"delay": "0ms"})
 TASKS_SPARED = (
@@ -118,8 +119,20 @@ class Coroutines:
             self.limits[lease].lift()
         if lease in self.running:
             self.has_stopped_any = True
+            if not self.cancelled:
+                self._show_life()
             self.cancelled.add(lease)
             self.running[lease].cancel()
+
+    def _show_life(self) -> None:
+        """While a stop is pending, the worker spares this process only if its loop can still finish other tasks."""
+
+        def repeat() -> None:
+            if self.cancelled:
+                self._show_life()
+
+        self.channel.send("", "alive", None)
+        asyncio.get_running_loop().call_later(SHOW_LIFE_EVERY, repeat)
 
     def _has_stopped_any(self) -> bool:
         return self.has_stopped_any or any(limit.is_due or limit.has_raised for limit in self.limits.values())
@@ -202,8 +215,7 @@ class Coroutines:
         """Stops an attempt, but spares anything that other coroutines might need. Returns whether nothing was spared.
 
         There is no way to tell an attempt's own asyncio tasks from those that serve a shared client. These tasks, and
-        any subprocesses they may talk to, therefore keep running while other coroutines are active. If that takes too
-        long, the worker kills the process and the other coroutines run again.
+        any subprocesses they may talk to, therefore keep running while other coroutines are active.
         """
         if work.tasks and self.in_call:
             work.interrupt_calls(spared=work.tasks)

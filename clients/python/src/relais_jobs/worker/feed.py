@@ -14,6 +14,7 @@ import time
 import uuid
 from collections.abc import Callable
 
+from ..app import DEFAULT_NAMESPACE
 from ..application import Application
 from ..errors import RelaisError, RequestRefused, Unreachable
 from ..execution import failure
@@ -92,6 +93,9 @@ class Feed:
             "labels": config.labels,
         }
         self.ask |= {"queues": config.queues} if config.queues else {}
+        # Only by naming the default namespace does a Celery worker get the jobs that 0.9.0 queued with a label for it.
+        if config.is_celery or app.client.namespace != DEFAULT_NAMESPACE:
+            self.ask["namespace"] = app.client.namespace
         self.noted_nodes: object = None
         self.limit = min(6, max(2, config.lease / 3))
         self.bytes_max = BYTES_MAX
@@ -156,7 +160,7 @@ class Feed:
         size = 0
         due = [attempt for attempt in self.attempts.values() if attempt.is_due(now)]
         for attempt in sorted(due, key=lambda one: one.reported_at):
-            own = attempt.reports(self.bytes_max // 2)
+            own = attempt.reports(self.bytes_max // 2, now)
             own_texts = [encode({"lease_id": attempt.id, "action": one.action, "body": one.body}) for one in own]
             size += sum(map(len, own_texts))
             if reports and (size > self.bytes_max or len(reports) + len(own) > REPORTS_MAX):
@@ -222,6 +226,10 @@ class Feed:
 
     def _accept(self, attempt: Attempt) -> None:
         self.attempts[attempt.id] = attempt
+        if declined := self.app.decline(attempt.order):
+            log.warning("%s doesn't fit this worker's code, so it waits for another worker", attempt)
+            self.pool.release(attempt, declined)
+            return
         if not self.rates.admit(attempt.order.get("rated_as", ""), time.monotonic()):
             self.pool.release(attempt)
             return
@@ -233,9 +241,13 @@ class Feed:
 
     def _failed(self, error: Exception, reports: list[Report], size: int) -> None:
         queues = self.ask.get("queues", ())
-        if isinstance(error, RequestRefused) and error.status == 403 and self.app.optional_queue in queues:
-            self.ask["queues"] = [queue for queue in queues if queue != self.app.optional_queue]
-            return
+        if isinstance(error, RequestRefused) and error.status == 403 and queues:
+            if self.app.optional_queue in queues:
+                self.ask["queues"] = [queue for queue in queues if queue != self.app.optional_queue]
+                return
+            if self.app.has_implied_queues:
+                del self.ask["queues"]
+                return
 
         if isinstance(error, RelaisError) and self._is_final(error):
             self.error = error
@@ -301,6 +313,7 @@ class Feed:
             self.is_due = True
         elif self.attempts.pop(attempt.id, None) and status != 200 and attempt.end is not TIMED_OUT:
             log.warning("abandoning %s: %s", attempt, RequestRefused(status, result["problem"]))
+            attempt.has_lost_lease = True
             self.pool.stop(attempt, "the job's lease was lost", 0)
 
     def is_done(self, now: float) -> bool:

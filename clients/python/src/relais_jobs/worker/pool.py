@@ -12,9 +12,10 @@ from collections import Counter, deque
 from typing import Any
 
 from ..errors import RelaisError
-from ..execution import RELEASE, End, fails_for_good, failure
+from ..execution import PROCESS_DIED, RELEASE, End, fails_for_good, failure
+from ..values import Json
 from ..worker_config import Config
-from . import line, signals, tree
+from . import line, neighbours, signals, tree
 from .attempt import TIMED_OUT, Attempt, earliest_deadline
 from .guard import Guard
 from .preload import Template
@@ -81,17 +82,24 @@ class Pool:
         if self.is_stopping or time.monotonic() < self.start_at:
             return
 
-        missing = self.count - sum(not process.is_retired for process in self.processes)
+        regular = [process for process in self.processes if not process.crashes]
+        missing = self.count - sum(not process.is_retired for process in regular)
         limit = self.count if self.kind == "functions" else LOOPS_MAX
-        for _ in range(min(missing, limit - len(self.processes))):
-            try:
-                process = Process(self.config, self.kind, self.selector, self._on_message, self.template)
-            except OSError as error:
-                log.warning("can't start a task process: %s", error)
-                self._note_failed_start()
+        for _ in range(min(missing, limit - len(regular))):
+            if not self._add_process():
                 return
-            self.guard.limit(process.pid, math.inf)
-            self.processes.append(process)
+
+    def _add_process(self, crashes: int = 0) -> Process | None:
+        try:
+            process = Process(self.config, self.kind, self.selector, self._on_message, self.template)
+        except OSError as error:
+            log.warning("can't start a task process: %s", error)
+            self._note_failed_start()
+            return None
+        process.crashes = crashes
+        self.guard.limit(process.pid, math.inf)
+        self.processes.append(process)
+        return process
 
     def _note_failed_start(self) -> None:
         self.failed_starts += 1
@@ -143,6 +151,8 @@ class Pool:
             return
 
         order = attempt.order
+        if self.kind == "coroutines" and (crashes := order["crashes"]):
+            process = neighbours.quarantine_for(self.processes, crashes) or self._add_process(crashes) or process
         if process.nodes != self.nodes:
             process.nodes = self.nodes
             order = order | {"nodes": self.nodes}
@@ -171,9 +181,9 @@ class Pool:
     def _take_back(self, process: Process) -> None:
         self.waiting.extendleft(process.line.take_back())
 
-    def release(self, attempt: Attempt) -> None:
+    def release(self, attempt: Attempt, end: End = RELEASE) -> None:
         """Releases an attempt that hasn't started."""
-        self._end(attempt, RELEASE)
+        self._end(attempt, end)
 
     def release_waiting(self) -> None:
         for process in self.processes:
@@ -182,7 +192,7 @@ class Pool:
             self._end(self.waiting.popleft(), RELEASE)
 
     def stop(self, attempt: Attempt, reason: str, grace: float, end: End = RELEASE) -> None:
-        """Tells a task to stop, and kills its process if the task is still running shortly after `grace`."""
+        """Tells a task to stop. If it still runs shortly after `grace`, its process is killed or retired."""
         process = self._process_of(attempt)
         if process:
             self._take_back(process)
@@ -235,9 +245,13 @@ class Pool:
             pass
         if process.is_closed:
             return
-        if has_died or now >= process.exit_by or any(now >= one.kill_at for one in process.attempts.values()):
-            self._remove(process)
+        overdue = [attempt for attempt in process.attempts.values() if now >= attempt.kill_at]
+        must_kill = overdue and not neighbours.may_wait_for_others(process, overdue, now)
+        if has_died or now >= process.exit_by or must_kill:
+            self._remove(process, has_died=has_died and not must_kill)
             return
+        if overdue:
+            process.takes_tasks = False
 
         for attempt in process.attempts.values():
             self._check_times(process, attempt, now)
@@ -255,6 +269,7 @@ class Pool:
                 process.wake_at = math.inf
                 process.signal(signals.WAKE)
 
+        neighbours.prepare_for_timeout(process, attempt, now)
         if attempt.kill_at <= time.monotonic() + SHORT_GRACE + LAST_CALL:
             return
         if now >= attempt.timeout_at:
@@ -302,7 +317,7 @@ class Pool:
             # The message may hold a secret, which only the cluster masks. The task's process has logged the exception,
             # so an error here would reach Sentry as a second event.
             kind = end.body["error"]["type"]
-            is_error = kind in ("ProcessDied", "Interrupted") and fails_for_good(attempt.order, end)
+            is_error = kind in (PROCESS_DIED, "Interrupted") and fails_for_good(attempt.order, end)
             level = logging.ERROR if is_error else logging.WARNING
             log.log(level, "%s failed with %s; see `relais logs %s`", attempt, kind, attempt.order["id"])
         elif end is TIMED_OUT:
@@ -318,11 +333,13 @@ class Pool:
             self._on_next(process, attempt, End(*end), ended_at)
         elif kind == "ready":
             process.runner = value
-            process.takes_tasks = True
+            process.takes_tasks = not process.crashes
             self.good_starts += 1
             self.failed_starts = 0
         elif kind == "closed":
-            self._remove(process)
+            self._remove(process, has_died=True)
+        elif kind == "alive":
+            process.answered_at = time.monotonic()
         elif kind == "wake":
             process.wake_at = min(process.wake_at, time.monotonic() + value)
         elif kind in ("stdout", "stderr"):
@@ -382,11 +399,11 @@ class Pool:
             return False
         return bool(end.body.get("retryable")) and tree.has_pending_sigterm(process.pid)
 
-    def _remove(self, process: Process) -> None:
+    def _remove(self, process: Process, *, has_died: bool) -> None:
         now = time.monotonic()
         attempts = process.attempts.values()
-        # Other coroutines die with one that does not stop. That is no failure of theirs.
-        was_stopped = now >= process.deadline or any(now >= one.kill_at for one in attempts)
+        # Other coroutines die with one that blocks their loop. That is no failure of theirs.
+        was_stopped = now >= process.deadline or (not has_died and any(now >= one.kill_at for one in attempts))
         for attempt in attempts:
             if attempt.deadline <= now < attempt.timeout_at:
                 attempt.stop_reason = "the task was killed because its lease could not be renewed"
@@ -404,8 +421,10 @@ class Pool:
         elif not was_stopped and not has_obeyed:
             log.warning("a task process %s", how)
 
+        # Nobody knows which of several coroutines caused a crash, so none of them fails.
+        blame: Json = {"lost": True} if len(attempts) > 1 and self.kind == "coroutines" else {}
         for attempt in attempts:
-            crash = failure("ProcessDied", f"the task's process {how}", retryable=attempt.may_follow_mishap)
+            crash = failure(PROCESS_DIED, f"the task's process {how}", retryable=attempt.may_follow_mishap, **blame)
             late = TIMED_OUT if now >= attempt.timeout_at else RELEASE
             self._end(attempt, attempt.held_end or attempt.stop or (late if was_stopped else crash))
         for attempt in process.line.attempts:

@@ -68,6 +68,10 @@ class Process:
         # The process that runs the tasks, once it is ready. `pid` is that of its keeper.
         self.runner: int | None = None
         self.takes_tasks = False
+        # Above 0, it is a quarantine: it runs only jobs that were lost in this many crashes, and exits after them.
+        self.crashes = 0
+        # When its event loop last showed that it isn't blocked.
+        self.answered_at = 0.0
         self.is_closed = False
         self.wake_at = math.inf
         self.exit_by = math.inf

@@ -127,7 +127,7 @@ impl Ledger {
                 schedule.is_some_and(|(row, _)| !row.paused)
             }
             Subject::Node(name) => self.nodes().any(|row| row.name == *name),
-            Subject::Backup | Subject::Certificate(_) | Subject::Token(_) => true,
+            Subject::Backup | Subject::Certificate(_) | Subject::Token(_) | Subject::Outbox(_) => true,
             Subject::Channel(name) => self.document(&DocumentKind::Channel.named(name)).is_some(),
             _ => false,
         }

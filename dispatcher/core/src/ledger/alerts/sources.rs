@@ -4,6 +4,7 @@ use super::causes::cause_of;
 use super::work::{Target, is_member, subject_of, whole_of, work_by_keys, work_of_job};
 use crate::ledger::Ledger;
 use crate::ledger::cluster::start_at;
+use relais_protocol::access::document::DocumentKind;
 use relais_protocol::alerts::alert::{Alert, AlertEvent, Cause, Subject};
 use relais_protocol::alerts::alert_state::{AlertState, ClosedBy, Facts, Work, WorkKind};
 use relais_protocol::feature::Feature;
@@ -312,7 +313,8 @@ impl Ledger {
             // A run has succeeded since the record was proposed.
             Some(_) if kind == WorkKind::NoSuccess && !self.owes_success(&subject) => {}
             Some(reason) => {
-                let has_failed = matches!(kind, WorkKind::Subject | WorkKind::Fitness);
+                let has_failed =
+                    matches!(kind, WorkKind::Subject | WorkKind::Fitness | WorkKind::Relay | WorkKind::RejectedRows);
                 let event = if has_failed { AlertEvent::Failed } else { AlertEvent::Late };
                 if let Some(target) = self.target_of_condition(subject, kind) {
                     self.report(target, event, self.alert_cause(reason));
@@ -343,6 +345,13 @@ impl Ledger {
             }
             Subject::Channel(name) => Some(Target { to: self.channels_other_than(&name), ..target }),
             Subject::Certificate(_) | Subject::Token(_) => Some(target),
+            Subject::Outbox(name) => {
+                // The team that owns the connection's queues can fix its rows.
+                let (_, connection) = self.document(&DocumentKind::Connection.named(&name))?;
+                let queues = connection.queues.iter().filter_map(|queue| QueueName::parse(queue.as_str()).ok());
+                let of_queue = queues.into_iter().find_map(|queue| self.queues.alert_rule(&queue)?.to.clone());
+                Some(Target { to: of_queue.unwrap_or_else(|| target.to.clone()), ..target })
+            }
             // The status of the cluster shows its own trouble anyway.
             _ if target.to.is_empty() => None,
             Subject::Node(name) if kind == WorkKind::Subject && self.entry_has(Feature::EphemeralNodes) => {

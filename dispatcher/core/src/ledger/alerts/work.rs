@@ -96,6 +96,10 @@ pub(super) fn work_by_keys(spec: &JobSpec) -> (Work, String) {
         work = Work::identified(WorkKind::Job, &format!("share\n{share}\n{}", work.identity));
         name = format!("{name} (share {share:.VALUE_CHARS$})");
     }
+    if let Some(namespace) = spec.options().requires.fields.namespace() {
+        work = Work::identified(WorkKind::Job, &format!("namespace\n{namespace}\n{}", work.identity));
+        name = format!("{name} (namespace {namespace})");
+    }
     (work, name)
 }
 
@@ -242,7 +246,12 @@ impl Ledger {
         };
 
         of_definition.unwrap_or_else(|| {
-            let (work, name) = if self.entry_has(Feature::WorkByKey) { work_by_keys(spec) } else { work_of_job(spec) };
+            let (mut work, name) =
+                if self.entry_has(Feature::WorkByKey) { work_by_keys(spec) } else { work_of_job(spec) };
+            let debounced_task = spec.fields.debounce().and(spec.options().requires.fields.task());
+            if let Some(task) = debounced_task.filter(|_| self.entry_has(Feature::IsolatedTasks)) {
+                work = Work::identified(WorkKind::Job, &format!("task\n{task}\n{}", work.identity));
+            }
             let facts =
                 Facts { name: Some(name), queue: Some(spec.queue.to_string()), whole: Some(id), ..Facts::default() };
             let is_followed = spec.fields.followed().is_some();

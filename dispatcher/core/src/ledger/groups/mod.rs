@@ -293,7 +293,9 @@ impl Groups {
     pub(in crate::ledger) fn job_ended(&mut self, job: &Job) {
         let options = job.spec.options();
         let is_member = matches!(options.origin, Some(Origin::Member { .. }));
-        if let Some(spec) = options.on_complete.as_ref().filter(|_| job.rerun == 0 && !is_member) {
+        // A failure can follow an earlier cancellation. The follow-up's id still allows only one submission.
+        let may_be_due = |spec: &JobSpec| job.rerun == 0 || spec.fields.only_on_failure().is_some();
+        if let Some(spec) = options.on_complete.as_ref().filter(|spec| may_be_due(spec) && !is_member) {
             self.completions.push(Completion { of: job.id, state: job.state.name(), spec: spec.clone() });
         }
     }

@@ -10,6 +10,7 @@ use relais_protocol::fields::field;
 use relais_protocol::ids::JobId;
 use relais_protocol::jobs::group::{GroupCancellation, GroupId, GroupRow, GroupSpec, completion_of};
 use relais_protocol::jobs::job::{ErrorKind, Job, JobPosition};
+use relais_protocol::jobs::spec::Condition;
 use relais_protocol::jobs::spec::Origin;
 use relais_protocol::jobs::state::{JobState, StateName};
 use relais_protocol::reason::{Reason, why};
@@ -178,6 +179,12 @@ impl Ledger {
                 continue;
             }
             let mut spec = *spec;
+            if spec.fields.only_on_failure().is_some() {
+                if !Condition::Failed.is_met_by(state) {
+                    continue;
+                }
+                spec.fields.extend(self.job(of).and_then(|job| job.error).map(|error| field::EndedWith(error.message)));
+            }
             spec.options.get_or_insert_default().origin = Some(Origin::Completion { of, state });
             *position += 1;
             let submit = Submit { id, spec, body_hash: 0, submitted_by: format!("on_complete/{of}") };

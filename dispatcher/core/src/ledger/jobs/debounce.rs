@@ -57,7 +57,9 @@ impl Ledger {
         for id in self.jobs.replaceable.with_key_of(&submit.spec) {
             let Some(mut old) = self.take_job(id) else { continue };
             let has_begun = !old.attempts.is_empty() || old.state.is_terminal();
-            if has_begun && !is_one_work {
+            let is_other_task = self.entry_has(Feature::IsolatedTasks)
+                && old.spec.options().requires.task_identity() != submit.spec.options().requires.task_identity();
+            if is_other_task || (has_begun && !is_one_work) {
                 self.jobs.put_back(old);
                 continue;
             }

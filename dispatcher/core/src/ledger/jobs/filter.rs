@@ -1,7 +1,7 @@
 //! What a list or a count of jobs asks for.
 
 use super::search::JobSearch;
-use relais_protocol::ids::NodeId;
+use relais_protocol::ids::{JobId, NodeId};
 use relais_protocol::jobs::group::GroupId;
 use relais_protocol::jobs::job::Job;
 use relais_protocol::jobs::state::StateName;
@@ -46,6 +46,10 @@ pub struct JobFilter {
     pub schedule_names: Vec<String>,
     /// The job is a task with this name.
     pub task: Option<String>,
+    /// The job is external, and in this namespace.
+    pub namespace: Option<String>,
+    /// The job is one of these.
+    pub ids: Option<Vec<JobId>>,
     /// The search finds the job.
     pub search: Option<JobSearch>,
 }
@@ -67,6 +71,11 @@ impl JobFilter {
             && self.until.is_none_or(|until| job.created_at < until)
             && (self.schedule_names.is_empty() || self.schedule_names.iter().any(|name| job.schedule() == Some(name)))
             && self.task.as_ref().is_none_or(|task| options.requires.fields.task() == Some(task))
+            && self
+                .namespace
+                .as_ref()
+                .is_none_or(|own| options.requires.is_external() && options.requires.effective_namespace() == own)
+            && self.ids.as_ref().is_none_or(|ids| ids.contains(&job.id))
             && self.search.as_ref().is_none_or(|search| search.finds(job))
     }
 }

@@ -50,8 +50,8 @@ impl Key<'_> {
 impl Ledger {
     /// Returns the answer to a submit whose idempotency key is already in use, or `None` if it is not.
     pub(in crate::ledger) fn find_by_idempotency_key(&self, spec: &JobSpec, body_hash: u64) -> Option<Outcome> {
-        let key = spec.options().idempotency_key.as_ref().filter(|_| !is_planted("dedupe-skipped"))?;
-        let row = self.idempotency_key_row(Key::Text(key))?;
+        let key = spec.scoped_idempotency_key().filter(|_| !is_planted("dedupe-skipped"))?;
+        let row = self.idempotency_key_row(Key::Text(&key))?;
         let known = self.groups.find_submitted(row.job).or_else(|| self.answer_to_repeat(row.job))?;
         Some(if row.body_hash == body_hash { known } else { Outcome::Refused(Refusal::KeyReused(row.job)) })
     }
@@ -78,9 +78,9 @@ impl Ledger {
     }
 
     pub(in crate::ledger) fn store_idempotency_key(&mut self, spec: &JobSpec, job: JobId, body_hash: u64) {
-        let Some(key) = spec.options().idempotency_key.as_ref() else { return };
+        let Some(key) = spec.scoped_idempotency_key() else { return };
         let row = KeyRow { job, body_hash, ends_at: self.idempotency_key_end(self.now()), changed: self.stamp() };
-        self.write_idempotency_key(Key::Text(key), &row);
+        self.write_idempotency_key(Key::Text(&key), &row);
     }
 
     pub(super) fn write_idempotency_key(&mut self, key: Key<'_>, row: &KeyRow) {
@@ -138,7 +138,7 @@ impl Ledger {
     }
 
     fn keep_key(&mut self, id: JobId, spec: &JobSpec, created_at: UnixMs, state: StateName, members: Option<u32>) {
-        let key = spec.options().idempotency_key.as_deref().unwrap_or_default();
+        let key = &*spec.scoped_idempotency_key().unwrap_or_default();
         let queues = || spec.queues().map(str::to_owned).collect();
         if self.keep_remains(id, KeyHash::of(key), JobRemains { state, members, queues: queues() }) {
             return;

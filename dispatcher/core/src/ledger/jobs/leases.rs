@@ -10,7 +10,7 @@ use relais_protocol::fields::field;
 use relais_protocol::ids::{Fence, JobId, LeaseRequestId, NodeId};
 use relais_protocol::jobs::job::{AttemptOutcome, ErrorKind, ExternalWorker, Job, JobError};
 use relais_protocol::jobs::kind::JobKind;
-use relais_protocol::jobs::lease::{EndDetails, LeaseEnd, LeaseOutcome};
+use relais_protocol::jobs::lease::{EndDetails, LeaseEnd, LeaseNote, LeaseOutcome};
 use relais_protocol::jobs::role::JobRole;
 use relais_protocol::jobs::spec::JobSpec;
 use relais_protocol::jobs::state::{JobState, StateName};
@@ -44,6 +44,10 @@ fn deadline(job: &Job) -> Option<(UnixMs, JobId)> {
 
 fn is_timed_by_worker(job: &Job) -> bool {
     job.attempts.last().is_some_and(|last| last.fields.timed_by_worker().is_some())
+}
+
+fn outlasts_timeout(job: &Job) -> bool {
+    job.attempts.last().is_some_and(|last| last.fields.outlasts_timeout().is_some())
 }
 
 impl Deadlines {
@@ -157,6 +161,22 @@ impl Ledger {
         Outcome::Done
     }
 
+    pub(in crate::ledger) fn note_on_lease(&mut self, id: JobId, fence: Fence, note: LeaseNote) -> Outcome {
+        if self.external_worker(id, fence).is_none() {
+            return Outcome::Refused(Refusal::LeaseOver);
+        }
+        let Some(mut job) = self.take_job(id) else { return Outcome::Refused(Refusal::NoSuchJob) };
+        if let Some(attempt) = job.attempts.last_mut() {
+            match note {
+                LeaseNote::OutlastsTimeout => attempt.fields.set(field::OutlastsTimeout(())),
+                LeaseNote::Avoid(labels) => attempt.fields.set(field::AvoidedLabels(labels)),
+            }
+        }
+        job.changed = self.stamp();
+        self.jobs.put(job);
+        Outcome::Done
+    }
+
     /// Ends the external attempts that have timed out.
     pub(in crate::ledger) fn time_out_leases(&mut self) {
         while self.transitions_left > 0
@@ -189,7 +209,7 @@ impl Ledger {
 
     /// If an external attempt has reached its timeout at `now`, returns how much of its grace period is left, in ms.
     pub(crate) fn timeout_grace_left_ms(&self, id: JobId, fence: Fence, now: UnixMs) -> Option<u64> {
-        let (job, _) = self.running_job(id, fence)?;
+        let (job, _) = self.running_job(id, fence).filter(|(job, _)| !outlasts_timeout(job))?;
         let (end, _) = deadline(job).filter(|_| is_timed_by_worker(job) && has_reached_timeout(job, now))?;
         Some(end.since(now))
     }
@@ -199,7 +219,8 @@ impl Ledger {
     /// If a time-out is found late, the cluster's clock may have jumped ahead. By its own clock, the worker then still has
     /// time, and only the end of its lease stops it.
     pub(super) fn may_still_run_ms(&self, job: &Job) -> u64 {
-        let is_late = deadline(job).is_some_and(|(at, _)| self.now().since(at) > TIMEOUT_GRACE_MS);
+        let is_late =
+            deadline(job).is_some_and(|(at, _)| self.now().since(at) > TIMEOUT_GRACE_MS) && !outlasts_timeout(job);
         let attempt = job.attempts.last().filter(|_| is_late && self.entry_has(Feature::Tasks));
         let timed_out =
             attempt.filter(|last| last.end.as_ref().is_some_and(|end| end.outcome == AttemptOutcome::TimedOut));
@@ -264,6 +285,7 @@ fn finish_from_lease(end: LeaseEnd, rules: u16) -> Finish {
     let new_error = |kind, reason: Reason| Some(JobError { kind, message: reason.stored(rules) });
     let (outcome, error, result) = match end.how {
         LeaseOutcome::Completed { result } => (AttemptOutcome::Succeeded, None, result),
+        LeaseOutcome::Failed(error) if error.kind == ErrorKind::Lost => (AttemptOutcome::Lost, Some(error), None),
         LeaseOutcome::Failed(error) => (AttemptOutcome::Failed, Some(error), None),
         LeaseOutcome::FailedWithResult(error, result) => (AttemptOutcome::Failed, Some(error), Some(result)),
         LeaseOutcome::Released => (AttemptOutcome::Cancelled, new_error(ErrorKind::Cancelled, why::released()), None),

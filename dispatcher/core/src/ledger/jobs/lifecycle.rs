@@ -11,9 +11,11 @@ use crate::rows::Rows;
 use relais_protocol::cluster::history::Stamp;
 use relais_protocol::cluster::merge::TombstoneId;
 use relais_protocol::feature::Feature;
+use relais_protocol::fields::field;
 use relais_protocol::ids::JobId;
 use relais_protocol::jobs::job::{ErrorKind, Job, JobPosition};
 use relais_protocol::jobs::role::rules::Repeat;
+use relais_protocol::jobs::spec::JobSpec;
 use relais_protocol::jobs::state::JobState;
 use relais_protocol::reason::{Reason, why};
 use relais_protocol::record::{Outcome, Refusal, Submit};
@@ -46,6 +48,15 @@ pub(in crate::ledger) fn blocked_job(submit: Submit, place: JobPosition, created
         alias_of: None,
         replaced_by: None,
         notice: None,
+    }
+}
+
+/// A failure handler usually carries a copy of the payload, and can no longer run.
+fn drop_payload(spec: &mut JobSpec) {
+    spec.payload = "{}".to_owned();
+    spec.fields.remove::<field::Sealed>();
+    if let Some(options) = &mut spec.options {
+        options.on_complete.take_if(|follow_up| follow_up.fields.only_on_failure().is_some());
     }
 }
 
@@ -351,6 +362,9 @@ impl Ledger {
         self.alert_on_approval(&job);
         self.note_scheduled_run(&job);
         self.create_webhook(&mut job);
+        if job.has_dropped_payload() {
+            drop_payload(job.spec_mut());
+        }
         self.index_and_store(job);
     }
 

@@ -156,8 +156,11 @@ impl Ledger {
             job.spec.options().origin,
             Some(Origin::Completion { state: told, .. }) if told != StateName::Succeeded && Some(told) != state
         );
-        let must_stay =
-            job.state == JobState::Blocked || job.is_cancelled_on_purpose() || has_used_its_only_start(&job);
+        let cannot_repeat = job.spec.fields.only_on_failure().is_some() || job.has_dropped_payload();
+        let must_stay = job.state == JobState::Blocked
+            || job.is_cancelled_on_purpose()
+            || has_used_its_only_start(&job)
+            || cannot_repeat;
         if !was_misled || was_retried || must_stay {
             return self.jobs.put_back(job);
         }
@@ -216,7 +219,7 @@ impl Ledger {
     /// deleted here before a retry.
     fn resolve_key_conflict(&mut self, id: JobId, merged: &mut Merged) {
         let Some(job) = self.take_job(id) else { return };
-        let key = job.spec.options().idempotency_key.clone();
+        let key = job.spec.scoped_idempotency_key().map(std::borrow::Cow::into_owned);
         let ends_at = self.idempotency_key_end(job.created_at);
         let Some(key) = key.filter(|_| ends_at > self.now() && job.alias_of.is_none()) else {
             self.jobs.put_back(job);

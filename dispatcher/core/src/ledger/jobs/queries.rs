@@ -66,6 +66,12 @@ impl Ledger {
             (None, None) => (JobId(0), JobId(u128::MAX)),
         };
 
+        let (first, last) = match filter.ids.as_ref().map(|ids| ids.iter().min().zip(ids.iter().max())) {
+            Some(Some((lowest, highest))) => (first.max(*lowest), last.min(*highest)),
+            Some(None) => (first, first),
+            None => (first, last),
+        };
+
         let from = filter.since.map_or(first, |since| first.max(self.jobs.table.first_id_since(since)));
         let to = before.map_or(last, |before| last.min(JobId(before.0.saturating_sub(1))));
         from..=to

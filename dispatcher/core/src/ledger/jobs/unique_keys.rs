@@ -11,9 +11,10 @@ use crate::ledger::{Event, Ledger};
 use crate::rows::tables;
 use relais_protocol::cluster::merge::Merged;
 use relais_protocol::codec;
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::JobId;
 use relais_protocol::jobs::job::Job;
-use relais_protocol::jobs::spec::{JobSpec, OnConflict, Unique};
+use relais_protocol::jobs::spec::{JobSpec, OnConflict};
 use relais_protocol::jobs::state::{JobState, StateName};
 use relais_protocol::reason::why;
 use relais_protocol::record::{Outcome, Refusal, Submit};
@@ -28,15 +29,24 @@ pub(in crate::ledger) struct UniqueRow {
     ends_at: Option<UnixMs>,
 }
 
-/// Returns the name under which the key of a job is stored. Keys have no control characters, so the scopes can't collide.
-fn stored_key(spec: &JobSpec) -> Option<String> {
+/// Returns the name under which all tasks share a key. Keys have no control characters, so the scopes can't collide.
+fn shared_name(spec: &JobSpec) -> Option<String> {
     let key = &spec.options().unique.as_ref()?.key;
     Some(if spec.fields.unique_in_queue().is_some() { format!("{}\n{key}", spec.queue) } else { key.clone() })
 }
 
-/// Returns the unique key of a job with its stored name.
-fn key_of(spec: &JobSpec) -> Option<(&Unique, String)> {
-    spec.options().unique.as_ref().zip(stored_key(spec))
+/// The key comes first, so that its holders can be found without knowing their tasks.
+fn task_prefix(key: &str) -> String {
+    format!("\n{key}\n")
+}
+
+/// Returns the name under which a task stores its own key.
+fn task_name(spec: &JobSpec) -> Option<String> {
+    let options = spec.options();
+    let prefix = task_prefix(&options.unique.as_ref()?.key);
+    let (namespace, task) = options.requires.task_identity()?;
+    let queue = spec.fields.unique_in_queue().map_or("", |()| spec.queue.as_str());
+    Some(format!("{prefix}{namespace}\n{task}\n{queue}"))
 }
 
 fn row_key(key: &str) -> Vec<u8> {
@@ -67,8 +77,8 @@ impl Ledger {
     /// Checks the unique key of a submit. Returns the job that it replaces, if any. The error is the answer to a submit
     /// that creates no job.
     pub(super) fn unique_conflict(&self, submit: &Submit) -> Result<Option<JobId>, Outcome> {
-        let Some((unique, key)) = key_of(&submit.spec) else { return Ok(None) };
-        let Some(holder) = self.unique_holder(&key) else { return Ok(None) };
+        let Some(unique) = &submit.spec.options().unique else { return Ok(None) };
+        let Some(holder) = self.holder_of_key(&submit.spec) else { return Ok(None) };
         match unique.on_conflict {
             OnConflict::Replace => Ok(Some(holder.id)),
             OnConflict::Reject => Err(Outcome::Refused(Refusal::UniqueHeld(holder.id))),
@@ -80,7 +90,37 @@ impl Ledger {
 
     /// Returns the job that holds the unique key of this spec.
     pub(in crate::ledger) fn holder_of_key(&self, spec: &JobSpec) -> Option<Job> {
-        self.unique_holder(&stored_key(spec)?)
+        let shared = self.unique_holder(&shared_name(spec)?);
+        let Some(own_name) = self.own_name(spec) else { return shared };
+        // A job from before the upgrade still has its row under the shared name.
+        let is_same_task = |holder: &Job| task_name(&holder.spec).as_ref() == Some(&own_name);
+        self.unique_holder(&own_name).or(shared.filter(is_same_task))
+    }
+
+    fn own_name(&self, spec: &JobSpec) -> Option<String> {
+        task_name(spec).filter(|_| Feature::IsolatedTasks.is_in(self.rules_in_force()))
+    }
+
+    /// Returns the name and the row with which `job` holds its key.
+    fn row_of_holder(&self, job: &Job) -> Option<(String, UniqueRow)> {
+        let mut names = task_name(&job.spec).into_iter().chain(shared_name(&job.spec));
+        names.find_map(|name| self.unique_row(&name).filter(|row| row.job == job.id).map(|row| (name, row)))
+    }
+
+    /// Returns the jobs that hold `key`, in any queue and for any task.
+    #[must_use]
+    pub fn unique_holders(&self, key: &str) -> Vec<Job> {
+        let mut names: Vec<String> = self.queue_names().map(|queue| format!("{queue}\n{key}")).collect();
+        names.push(key.to_owned());
+
+        let start = row_key(&task_prefix(key));
+        // No byte of UTF-8 is that high.
+        let end = [&start[..], &[u8::MAX]].concat();
+        self.overlay.scan(&start, &end, false, |row_key, _| {
+            names.push(String::from_utf8_lossy(&row_key[1..]).into_owned());
+            true
+        });
+        names.iter().filter_map(|name| self.unique_holder(name)).collect()
     }
 
     /// Returns the current holder of `key`.
@@ -97,7 +137,9 @@ impl Ledger {
 
     /// Makes `job` the holder of its unique key.
     pub(super) fn acquire_unique_key(&mut self, job: &Job) {
-        let Some((unique, key)) = key_of(&job.spec) else { return };
+        let Some(unique) = &job.spec.options().unique else { return };
+        let held = self.row_of_holder(job).map(|(name, _)| name);
+        let Some(key) = held.or_else(|| self.own_name(&job.spec)).or_else(|| shared_name(&job.spec)) else { return };
         let row = UniqueRow { job: job.id, ends_at: ends_at(job, unique.for_ms) };
         if row.ends_at.is_some_and(|end| end <= self.now()) {
             return;
@@ -117,8 +159,7 @@ impl Ledger {
 
     /// Frees the key of `job` if the job holds it.
     pub(super) fn remove_unique_key(&mut self, job: &Job) {
-        let Some(key) = stored_key(&job.spec) else { return };
-        if let Some(row) = self.unique_row(&key).filter(|row| row.job == job.id) {
+        if let Some((key, row)) = self.row_of_holder(job) {
             self.overlay.write(row_key(&key), None);
             if let Some(end) = row.ends_at {
                 self.overlay.write(expiry_key(end, &key), None);
@@ -128,8 +169,7 @@ impl Ledger {
 
     /// Updates the expiry of the key after a correction of the job's times. `wrong` is the job before the correction.
     pub(super) fn correct_unique_key(&mut self, wrong: &Job, job: &Job) {
-        let Some(key) = stored_key(&job.spec) else { return };
-        if self.unique_row(&key).is_some_and(|row| row.job == job.id) {
+        if self.row_of_holder(job).is_some() {
             self.remove_unique_key(wrong);
             self.acquire_unique_key(job);
         }
@@ -137,9 +177,9 @@ impl Ledger {
 
     /// Returns the other job that holds the key that `job` needs for a retry.
     pub(super) fn conflicting_key_holder(&self, job: &Job) -> Option<JobId> {
-        let (unique, key) = key_of(&job.spec)?;
+        let unique = job.spec.options().unique.as_ref()?;
         let needs_it = ends_at(job, unique.for_ms).is_none_or(|end| end > self.now());
-        let holder = self.unique_holder(&key).filter(|holder| needs_it && holder.id != job.id)?;
+        let holder = self.holder_of_key(&job.spec).filter(|holder| needs_it && holder.id != job.id)?;
         Some(holder.id)
     }
 
@@ -164,12 +204,12 @@ impl Ledger {
     /// Gives a merged job its unique key, or marks the key as contested if another job holds it.
     pub(super) fn take_or_contest_unique(&mut self, id: JobId) {
         let Some(job) = self.jobs.read(&self.overlay, id) else { return };
-        let Some(key) = stored_key(&job.spec) else { return };
+        let Some(key) = shared_name(&job.spec) else { return };
         if !claims(&job, self.now()) {
             self.remove_unique_key(&job);
             return;
         }
-        match self.unique_holder(&key) {
+        match self.holder_of_key(&job.spec) {
             Some(holder) if holder.id != id => {
                 let contest = [&id.0.to_be_bytes(), key.as_bytes()].concat();
                 self.overlay.write(tables::key(tables::CONTESTED_UNIQUE_KEY, &contest), Some(Vec::new()));
@@ -196,11 +236,10 @@ impl Ledger {
     }
 
     fn resolve_unique_conflict(&mut self, job: Job, merged: &mut Merged) {
-        let Some(key) = stored_key(&job.spec) else { return };
         if !claims(&job, self.now()) {
             return;
         }
-        let Some(holder) = self.unique_holder(&key).filter(|holder| holder.id != job.id) else {
+        let Some(holder) = self.holder_of_key(&job.spec).filter(|holder| holder.id != job.id) else {
             self.acquire_unique_key(&job);
             return;
         };
@@ -243,8 +282,8 @@ impl Ledger {
         if !claims(job, now) || self.is_merge_pending() {
             return None;
         }
-        let key = stored_key(&job.spec)?;
-        let holder = self.unique_holder(&key).map(|holder| holder.id);
+        let key = shared_name(&job.spec)?;
+        let holder = self.holder_of_key(&job.spec).map(|holder| holder.id);
         (holder != Some(job.id)).then(|| {
             let state: StateName = job.state.name();
             format!(

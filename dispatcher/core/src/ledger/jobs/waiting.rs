@@ -7,6 +7,7 @@ use relais_protocol::jobs::role::rules::Repeat;
 use relais_protocol::jobs::spec::StartTime;
 use relais_protocol::jobs::state::JobState;
 use relais_protocol::record::{Outcome, Refusal};
+use relais_protocol::time::UnixMs;
 
 /// Returns why nobody may change a job, in whatever way.
 fn refusal_of_change(job: &Job) -> Option<Refusal> {
@@ -38,6 +39,30 @@ impl Ledger {
             job.spec_mut().options.get_or_insert_default().start = StartTime::At(self.now());
         }
         self.enter_state(job, JobState::Queued);
+        Outcome::Done
+    }
+
+    pub(in crate::ledger) fn reschedule(&mut self, id: JobId, at: UnixMs) -> Outcome {
+        let Some(mut job) = self.take_job(id) else { return self.missing_job(id) };
+        let is_running = matches!(job.state, JobState::Running { .. });
+        if let Some(refusal) = refusal_of_change(&job).or(is_running.then_some(Refusal::JobStarted)) {
+            self.jobs.put_back(job);
+            return Outcome::Refused(refusal);
+        }
+
+        self.unindex(&job);
+        self.queues.count_out(&job);
+        job.spec_mut().options.get_or_insert_default().start = StartTime::At(at);
+        job.clear_late_at();
+        self.set_late_at(job.spec_mut());
+
+        let state = match job.state {
+            JobState::Blocked => JobState::Blocked,
+            _ if at <= self.now() => JobState::Queued,
+            _ if job.attempts.is_empty() => JobState::Scheduled { at },
+            _ => JobState::Retrying { at },
+        };
+        self.enter_state(job, state);
         Outcome::Done
     }
 

@@ -323,7 +323,7 @@ impl Ledger {
             config,
             paused: queue.is_paused(),
             held: held(queue),
-            shares: shares::largest(queue),
+            shares: shares::largest(queue, self.now()),
             unschedulable: self.unschedulable(name, queue),
         }
     }

@@ -5,6 +5,9 @@ use crate::ledger::Ledger;
 use crate::rows::tables;
 use relais_protocol::codec;
 use relais_protocol::jobs::job::{Job, JobPosition};
+use relais_protocol::jobs::spec::QueueName;
+use relais_protocol::record::Outcome;
+use relais_protocol::time::UnixMs;
 use std::cmp::Reverse;
 
 /// The view of a queue lists so many shares.
@@ -21,10 +24,12 @@ pub struct ShareView {
     pub queued: u64,
     /// The number of its running jobs.
     pub running: u32,
+    /// When its pause ends.
+    pub paused_until: Option<UnixMs>,
 }
 
 /// Returns the shares with the most jobs.
-pub(super) fn largest(queue: &Queue) -> Vec<ShareView> {
+pub(super) fn largest(queue: &Queue, now: UnixMs) -> Vec<ShareView> {
     let mut all: Vec<_> =
         queue.active_shares().map(|share| (Reverse(share.queued), Reverse(share.running), &share.name)).collect();
     if all.len() > SHARES_SHOWN {
@@ -34,7 +39,10 @@ pub(super) fn largest(queue: &Queue) -> Vec<ShareView> {
 
     all.sort_unstable();
     all.into_iter()
-        .map(|(queued, running, name)| ShareView { name: name.clone(), queued: queued.0, running: running.0 })
+        .map(|(queued, running, name)| {
+            let paused_until = queue.share(name).and_then(|share| share.paused_until(now));
+            ShareView { name: name.clone(), queued: queued.0, running: running.0, paused_until }
+        })
         .collect()
 }
 
@@ -46,6 +54,12 @@ impl Ledger {
         // Each start adds an event, so their number orders the turns within an entry.
         let position = JobPosition::new(self.applied, FIRST_TURN + self.events.len().min(FIRST_TURN - 1));
         self.queues.take_turn(job, (self.now(), position));
+    }
+
+    pub(in crate::ledger) fn pause_share(&mut self, queue: &QueueName, name: &str, for_ms: Option<u64>) -> Outcome {
+        let now = self.now();
+        self.queues.pause_share(queue, name, for_ms.map(|ms| now.plus(ms)), now);
+        Outcome::Done
     }
 
     pub(super) fn write_shares(&mut self) {
@@ -92,6 +106,9 @@ impl Ledger {
         let queue = self.queues.queue(&job.spec.queue)?;
         let share = queue.share(name)?;
 
+        if let Some(end) = share.paused_until(self.now()) {
+            return Some(format!("share `{name}` is paused until {end}"));
+        }
         let limits = queue.share_limits();
         if share.is_at_limit(limits) {
             return Some(format!("share `{name}` is at its limit of {}", limits.concurrency?));

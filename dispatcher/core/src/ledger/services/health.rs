@@ -1,6 +1,6 @@
-//! Notes what the node of an instance has seen: first that it is healthy, and then that it has stayed so.
+//! Notes what the node of an instance has seen: that it is healthy, that it has stayed so, and that it is draining.
 
-use super::LATE_MS;
+use super::{LATE_MS, Open};
 use crate::ledger::{Event, Ledger};
 use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::jobs::job::Job;
@@ -41,6 +41,21 @@ impl Ledger {
             self.change_instance(id, Job::set_proven);
         }
         outcome
+    }
+
+    /// Without room for both, the instance keeps its place. A deploy would otherwise fail because its new instance finds no node.
+    pub(in crate::ledger) fn note_draining(&mut self, id: JobId, fence: Fence) -> Outcome {
+        let running = self.running_job(id, fence).and_then(|(job, _)| Some((Open::of(job)?, job.clone())));
+        let Some((open, job)) = running else { return Outcome::Refused(Refusal::StaleFence) };
+        let Some((row, service)) = self.service(&open.instance.service) else { return Outcome::Done };
+
+        let mut replacement = Open { requires: row.schedule.job.options().requires.clone(), ..open.clone() };
+        replacement.instance.of = service.clone();
+        if open.is_stopping && !open.is_draining && self.node_for(&replacement).is_some() {
+            self.services.note_end(&job);
+            self.change_instance(id, Job::set_draining);
+        }
+        Outcome::Done
     }
 
     /// Notes progress of an instance. It can't become late any more, unless `change` sets a new time for that.

@@ -6,8 +6,8 @@
 //!            └──────────── it ends, is lost, or is stopped ◄──────────┴──────────────────┘
 //! ```
 //!
-//! The next job of an instance is created only when the last one has ended, so the two never run at once. Each entry reviews
-//! the services for which something may have changed. A review follows from the rows alone, and a second one changes nothing.
+//! The next job of an instance is created only when the last one has ended, so the two never run at once, unless the program
+//! itself says that it is draining. Each entry reviews the services for which something may have changed. A review follows from the rows alone, and a second one changes nothing.
 //! So a replica that was just loaded makes the same changes as the others. [`starts`] chooses the nodes, [`stops`] the
 //! instances that must go, and [`status`] describes them. [`health`] notes what their nodes have seen, and [`deploys`] judges
 //! each new version. [`queue_limits`] applies what an admin has set for their queue. [`leaving`] empties a node.
@@ -65,6 +65,8 @@ struct Open {
     /// Whether it has stayed healthy for its `healthy_for`.
     is_proven: bool,
     is_stopping: bool,
+    /// Whether it has left its place to its replacement. It still uses its port and its resources.
+    is_draining: bool,
 }
 
 impl Open {
@@ -84,6 +86,7 @@ impl Open {
             is_healthy: job.healthy_at().is_some(),
             is_proven: job.is_proven(),
             is_stopping: job.cancel.is_some(),
+            is_draining: job.is_draining(),
         })
     }
 
@@ -141,7 +144,7 @@ impl Services {
     }
 
     pub(in crate::ledger) fn note_end(&mut self, job: &Job) {
-        if matches!(job.role(), JobRole::Instance(_)) {
+        if matches!(job.role(), JobRole::Instance(_)) && !job.is_draining() {
             self.ended.push(job.clone());
         }
     }
@@ -154,7 +157,12 @@ impl Services {
         !self.due.is_empty()
     }
 
+    /// Returns the jobs that occupy the places of a service's instances.
     fn of(&self, service: &str) -> impl Iterator<Item = &Open> + Clone {
+        self.with_draining(service).filter(|open| !open.is_draining)
+    }
+
+    fn with_draining(&self, service: &str) -> impl Iterator<Item = &Open> + Clone {
         self.open.get(service).into_iter().flat_map(BTreeMap::values)
     }
 
@@ -309,7 +317,7 @@ impl Ledger {
         let is_well = |open: &Open| open.is_proven && !open.is_stopping;
         match (self.service(name), self.services.of(name).last()) {
             (Some(_), Some(last)) if self.services.of(name).all(is_well) => self.alert_on_service(name, Some(last.job)),
-            (None, None) => drop(self.services.open.remove(name)),
+            (None, None) if self.services.with_draining(name).next().is_none() => drop(self.services.open.remove(name)),
             _ => self.alert_on_service(name, None),
         }
     }

@@ -78,7 +78,7 @@ impl Ledger {
     /// Returns the jobs of a service that have not ended, by the numbers of their instances.
     #[must_use]
     pub fn instances(&self, service: &str) -> Vec<(Job, InstanceState)> {
-        let mut open: Vec<&Open> = self.services.of(service).collect();
+        let mut open: Vec<&Open> = self.services.with_draining(service).collect();
         open.sort_by_key(|open| open.instance.number);
         open.into_iter().filter_map(|open| Some((self.job(open.job)?, self.state_of_instance(open)))).collect()
     }

@@ -257,3 +257,28 @@ fn a_program_that_crashes_after_it_is_proven_has_not_recovered() {
     assert_eq!(told, ["service web failed"]);
     assert_eq!(fixture.after(30_000), ["service web recovered"]);
 }
+
+#[test]
+fn a_draining_instance_is_replaced_at_once_only_if_both_fit() {
+    for (slots, versions) in [(0, &[1, 2][..]), (1, &[1])] {
+        let mut fixture = Fixture::new(1);
+        fixture.apply(web(1, 1, |options| options.requires.slots = slots));
+        fixture.prove_all();
+        let old = fixture.web_jobs()[0].id;
+        let fence = fixture.fence(old.0);
+
+        // An instance that nobody has told to stop keeps its place.
+        fixture.apply(Record::InstanceDraining(old, fence));
+        assert_eq!(fixture.versions(), [1]);
+
+        fixture.apply(web(2, 1, |options| options.requires.slots = slots));
+        fixture.apply(Record::InstanceDraining(old, fence));
+        fixture = fixture.reloaded();
+        assert_eq!(fixture.versions(), versions);
+
+        fixture.apply(finish(old.0, fence, AttemptOutcome::Cancelled));
+        fixture.prove_all();
+        assert_eq!(fixture.versions(), [2]);
+        assert_eq!(fixture.web_row().deploys()[1].state, DeployState::Succeeded);
+    }
+}

@@ -65,6 +65,7 @@ mod sick_nodes;
 mod split_holds;
 mod state_rows;
 mod stop_sequence;
+mod tasks;
 mod unique_keys;
 mod upgrade;
 mod waiting;

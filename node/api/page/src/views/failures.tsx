@@ -71,7 +71,8 @@ function Group({ group, onRetry }: { group: FailureGroup; onRetry: () => void })
         <h2>{group.name}</h2>
         <p class="job-error">{gist(group.error)}</p>
         <small>
-          Queue {group.queue} · last <Ago at={group.last_failed_at} />
+          Queue {group.queue}
+          {group.namespace && ` · namespace ${group.namespace}`} · last <Ago at={group.last_failed_at} />
           {group.count > 1 && (
             <>
               {" "}

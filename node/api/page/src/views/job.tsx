@@ -488,6 +488,7 @@ function Facts({ job }: { job: JobRow }) {
       {fact("Queue", <a href={hrefOf("jobs", { queue: job.queue })}>{job.queue}</a>)}
       {fact("Task", job.requires.task && <a href={hrefOf("jobs", { task: job.requires.task })}>{job.requires.task}</a>)}
       {fact("Priority", String(job.priority))}
+      {fact("Namespace", job.namespace)}
       {fact("Share", job.share)}
       {fact(
         "Debounce",

@@ -181,6 +181,7 @@ function Shares({ of: { shares = [] } }: { of: Queue }) {
       {shares.map((share) => (
         <small key={share.name}>
           {share.name || "no share"}: {count(share.queued)} queued, {count(share.running)} running
+          {share.paused_until && ", paused"}
         </small>
       ))}
     </details>

@@ -17,6 +17,7 @@ export function Workers() {
             <tr>
               <th scope="col">Name</th>
               <th scope="col">Running</th>
+              <th scope="col">Namespace</th>
               <th scope="col">Queues</th>
               <th scope="col">Kinds and tasks</th>
             </tr>
@@ -26,6 +27,7 @@ export function Workers() {
               <tr key={row.name}>
                 <th scope="row">{row.name}</th>
                 <td>{row.running}</td>
+                <td>{row.namespace ?? (row.last_request_ms === null ? "–" : "default")}</td>
                 <td>{row.queues.join(", ") || (row.last_request_ms === null ? "–" : "all")}</td>
                 <td>{[...row.kinds, ...row.tasks].join(", ")}</td>
               </tr>

@@ -6,8 +6,10 @@ use crate::http::request::Caller;
 use crate::http::route::Permission;
 use crate::queue_access;
 use relais_core::ledger::Ledger;
+use relais_protocol::access::document::DocumentKind;
 use relais_protocol::alerts::alert::Subject;
 use relais_protocol::alerts::alert_state::AlertState;
+use relais_protocol::queues::queue::covers;
 use relais_protocol::schedules::schedule::ScheduleName;
 
 /// Returns whether a subject belongs to the queues of the caller.
@@ -21,6 +23,11 @@ pub(super) fn owns(ledger: &Ledger, caller: &Caller, subject: &Subject) -> bool 
         Subject::Schedule(name) | Subject::Workflow(name) | Subject::Service(name) => {
             let stored = ScheduleName::parse(name).ok().and_then(|name| ledger.schedule(&name));
             stored.is_some_and(|(row, _)| caller.may_use_job(&row.schedule.job))
+        }
+        Subject::Outbox(name) => {
+            ledger.document(&DocumentKind::Connection.named(name)).is_some_and(|(_, connection)| {
+                !connection.queues.is_empty() && covers(&caller.details.queues, &connection.queues)
+            })
         }
         Subject::Node(_)
         | Subject::Majority

@@ -43,6 +43,11 @@ fn parse(raw: &RawSettings) -> Result<Connection, Problem> {
     Connection::parse(&raw.settings.clone().into()).map_err(|wrong| Problem::invalid_field(wrong.pointer, wrong.detail))
 }
 
+/// A node of the previous release couldn't read a connection with an outbox.
+pub(super) fn check_outbox(api: &Api, raw: &RawSettings) -> Result<(), Problem> {
+    check_feature(api, raw.settings.get("outbox").map(|_| Feature::Outboxes), "/outbox")
+}
+
 /// Gives a database connection the server's time zone by default. A stored connection without the field is from before 0.10.0.
 /// It stays in UTC until somebody chooses a zone, because its data and cursors could shift.
 pub(super) fn fill_in_time_zone(api: &Api, raw: &mut RawSettings, before: Option<&Document>) -> Result<(), Problem> {
@@ -68,6 +73,7 @@ pub(super) fn fill_in_time_zone(api: &Api, raw: &mut RawSettings, before: Option
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
     let (mut raw, nodes) = read(&request.body)?;
     let change = Change::begin(api, &request.caller, DocumentKind::Connection.named(name)).await?;
+    check_outbox(api, &raw)?;
     fill_in_time_zone(api, &mut raw, change.before.as_ref())?;
     raw.store(api, change, nodes).await
 }

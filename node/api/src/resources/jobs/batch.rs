@@ -296,10 +296,10 @@ fn item_of(items: &[Result<usize, Problem>], record: usize) -> usize {
 
 /// Refuses a batch that uses the same key for different bodies.
 fn check_keys(batch: &Batch) -> Result<(), Problem> {
-    let mut seen: HashMap<&str, (u64, JobId)> = HashMap::new();
+    let mut seen: HashMap<_, (u64, JobId)> = HashMap::new();
     for (index, record) in batch.records.iter().enumerate() {
         let Record::Submit(submit) = record else { continue };
-        let Some(key) = submit.spec.options().idempotency_key.as_deref() else { continue };
+        let Some(key) = submit.spec.scoped_idempotency_key() else { continue };
         let (hash, job) = *seen.entry(key).or_insert((submit.body_hash, submit.id));
         if hash != submit.body_hash {
             return Err(Problem::from(Refusal::KeyReused(job)).in_atomic_batch(item_of(&batch.items, index)));

@@ -40,6 +40,11 @@ pub(crate) async fn submit(api: &Api, request: &Request, text: &str) -> HandlerR
         JobRole::Instance(instance) => return Err(Refusal::PartOfService(instance.service.clone()).into()),
     }
 
+    if job.has_dropped_payload() {
+        let detail = "this job's payload was deleted when it succeeded, so it can't be cloned; submit a new job";
+        return Err(Problem::new(ProblemKind::Conflict, detail));
+    }
+
     let shown = template(&job.spec)?;
     let kind = members::of(&changes).and_then(|changes| changes.get("kind").copied());
     let described = description::job::for_change(&job.spec, kind);

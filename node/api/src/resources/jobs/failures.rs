@@ -16,6 +16,7 @@ use relais_formats::kind::describe;
 use relais_formats::{CommandFields, Record as _, RequestFields};
 use relais_protocol::jobs::job::Job;
 use relais_protocol::jobs::role::rules::BulkAction;
+use relais_protocol::jobs::spec::DEFAULT_NAMESPACE;
 use relais_protocol::jobs::state::StateName;
 use relais_spec::json::Json;
 use serde::Serialize;
@@ -43,7 +44,8 @@ impl FailureId {
         let error = job.error.as_ref()?;
         let spec = &job.spec;
         let work = name_of(job).map_or_else(|| pattern_of(&describe(spec.kind(), &spec.payload)), str::to_owned);
-        let key = format!("{}\0{}\0{work}\0{}", spec.queue, spec.kind, pattern_of(&error.message.text()));
+        let mut key = format!("{}\0{}\0{work}\0{}", spec.queue, spec.kind, pattern_of(&error.message.text()));
+        key.extend(namespace_of(job).into_iter().flat_map(|name| ["\0", name]));
         Some(Self(xxh3_64(key.as_bytes())))
     }
 
@@ -79,6 +81,10 @@ struct FailureGroup {
     /// The jobs' task, name or schedule. Falls back to the newest job's command, URL or kind.
     name: String,
     queue: String,
+    /// Omitted for the default namespace.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    namespace: Option<String>,
     /// The newest job's error.
     error: String,
     count: usize,
@@ -86,6 +92,10 @@ struct FailureGroup {
     last_failed_at: Time,
     /// The five newest jobs.
     jobs: Vec<Id>,
+}
+
+fn namespace_of(job: &Job) -> Option<&str> {
+    Some(job.spec.options().requires.effective_namespace()).filter(|name| *name != DEFAULT_NAMESPACE)
 }
 
 fn name_of(job: &Job) -> Option<&str> {
@@ -111,6 +121,7 @@ impl FailureGroup {
             id: format!("{:016x}", id.0),
             name: format!("{name:.TEXT_CHARS$}"),
             queue: newest.spec.queue.to_string(),
+            namespace: namespace_of(newest).map(str::to_owned),
             error: format!("{error:.TEXT_CHARS$}"),
             count: 0,
             first_failed_at: Time(failed_at),

@@ -19,6 +19,7 @@ use relais_protocol::jobs::group::GroupId;
 use relais_protocol::jobs::job::{Attempt, Ending, Job, JobError};
 use relais_protocol::jobs::job::{Cancel, ErrorKind};
 use relais_protocol::jobs::role::JobRole;
+use relais_protocol::jobs::spec::JobSpec;
 use relais_protocol::jobs::spec::{Dependency, Origin, StartTime};
 use relais_protocol::jobs::state::JobState;
 use relais_protocol::message::AttemptInput;
@@ -176,14 +177,17 @@ struct CompletesView {
     id: Id,
     #[schema(value_type = schema::State)]
     state: &'static str,
+    /// That job's error message, if this job has `only_on_failure`.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    error: Option<String>,
 }
 
 impl CompletesView {
-    fn of(origin: &Origin) -> Option<Self> {
-        match origin {
-            Origin::Completion { of, state } => Some(Self { id: Id(*of), state: state.as_str() }),
-            Origin::Member { .. } => None,
-        }
+    fn of(spec: &JobSpec) -> Option<Self> {
+        let Some(Origin::Completion { of, state }) = &spec.options().origin else { return None };
+        let error = spec.fields.ended_with().map(|reason| reason.text().to_string());
+        Some(Self { id: Id(*of), state: state.as_str(), error })
     }
 }
 
@@ -383,7 +387,7 @@ impl<'a> JobView<'a> {
             group: matches!(options.origin, Some(Origin::Member { .. })).then(|| Id(GroupId::of(job.id).as_job())),
             array: options.origin.as_ref().and_then(ArrayView::of),
             on_complete: options.on_complete.as_deref().map(|follows| Box::new(JobTemplateView::of(follows))),
-            completes: options.origin.as_ref().and_then(CompletesView::of),
+            completes: CompletesView::of(&job.spec),
             state: job.state.name().as_str(),
             due_at: due_at(job),
             attempt: last.map_or(0, |last| last.number),

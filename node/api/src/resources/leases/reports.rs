@@ -2,18 +2,20 @@
 
 use super::failure::RawError;
 use super::output::{Output, RawOutput};
-use super::{input, request};
+use super::{input, notes};
 use crate::Api;
 use crate::commit::commit_all;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::schema::{self, Id, Time};
+use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::jobs::job::ErrorKind;
 use relais_protocol::jobs::lease::{
     EndDetails, HeartbeatAnswer, LeaseEnd, LeaseHeartbeat, LeaseOutcome, PROGRESS_BYTES_MAX, RESULT_BYTES_MAX,
 };
+use relais_protocol::jobs::spec::Labels;
 use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::{Outcome, Record, Refusal};
 use relais_protocol::text::without_lone_surrogates;
@@ -23,7 +25,6 @@ use serde_json::value::RawValue;
 use std::borrow::Cow;
 use utoipa::ToSchema;
 
-const DELAY_MS_MAX: u64 = 366 * 86_400_000;
 /// This much of a progress text is sent to the dispatcher to be masked.
 const MASKED_BYTES_MAX: usize = 160 << 10;
 
@@ -95,6 +96,8 @@ pub(crate) struct RawHeartbeat {
     /// text.
     #[schema(value_type = Option<Value>)]
     checkpoint: Option<Box<RawValue>>,
+    /// Keeps the lease beyond the job's timeout, which holds back the retry until the worker reports that the attempt has stopped.
+    outlast_timeout: Option<bool>,
     #[schema(value_type = Option<RawOutput>)]
     output: Option<json::Object<RawOutput>>,
     fence: Option<u64>,
@@ -119,6 +122,11 @@ pub(crate) struct RawFail {
     #[schema(value_type = Option<RawError>)]
     error: Option<RawError>,
     retryable: Option<bool>,
+    /// The job wasn't at fault, for example because a process that it shared crashed. The attempt counts as lost.
+    lost: Option<bool>,
+    /// How long to pause all jobs with this job's queue and `share`.
+    #[schema(value_type = Option<schema::Duration>)]
+    pause_share: Option<String>,
     /// The delay before the next attempt. Overrides the delay from the job's `retry` settings.
     #[schema(value_type = Option<schema::Duration>)]
     delay: Option<String>,
@@ -137,6 +145,12 @@ pub(crate) struct RawRelease {
     /// The delay before the next attempt.
     #[schema(value_type = Option<schema::Duration>)]
     delay: Option<String>,
+    /// How long to pause all jobs with this job's queue and `share`.
+    #[schema(value_type = Option<schema::Duration>)]
+    pause_share: Option<String>,
+    /// The job waits for a worker that has none of these labels, such as one with a newer version.
+    #[schema(value_type = Option<schema::Labels>)]
+    avoid: Option<Labels>,
     #[schema(value_type = Option<RawOutput>)]
     output: Option<json::Object<RawOutput>>,
     fence: Option<u64>,
@@ -158,6 +172,9 @@ pub(super) async fn heartbeat(api: &Api, job: JobId, fence: Fence, body: &[u8]) 
     // A secret is masked before the last cut, which could otherwise leave a part of it.
     let progress = input::masked(api, job, fence, progress.map(|text| cut(text, MASKED_BYTES_MAX))).await?;
     let progress = progress.map(|text| cut(text, PROGRESS_BYTES_MAX));
+    if raw.outlast_timeout == Some(true) {
+        notes::outlast_timeout(api, job, fence).await?;
+    }
     match api.backend.heartbeat(LeaseHeartbeat { job, fence, progress }).await? {
         HeartbeatAnswer::Held { expires_at, cancel } => {
             // A checkpoint can't be repaired, so it is rejected. The lease was still renewed.
@@ -181,16 +198,14 @@ struct End {
     how: LeaseOutcome,
     delay_ms: Option<u64>,
     output: Output,
+    /// These precede the end, so that the job can't start again before they apply.
+    notes: Vec<Record>,
 }
 
 impl End {
     fn new(how: LeaseOutcome, delay: Option<String>, output: Output) -> Result<Self, Problem> {
-        let mut errors = Vec::new();
-        let delay_ms = delay.map(|text| request::duration(Some(&text), "/delay", 0, 0, DELAY_MS_MAX, &mut errors));
-        if !errors.is_empty() {
-            return Err(Problem::invalid_fields(errors));
-        }
-        Ok(Self { how, delay_ms, output })
+        let delay_ms = delay.map(|text| notes::delay_ms(&text, "/delay")).transpose()?;
+        Ok(Self { how, delay_ms, output, notes: Vec::new() })
     }
 }
 
@@ -215,22 +230,31 @@ async fn failed(api: &Api, job: JobId, fence: Fence, body: &[u8]) -> Result<End,
     check_fence(raw.fence, fence)?;
 
     let message = raw.error.unwrap_or_default().into_message(api, job, fence).await?;
-    let kind = if raw.retryable == Some(false) { ErrorKind::WorkerFinal } else { ErrorKind::Worker };
+    let is_lost = raw.lost == Some(true) && Feature::IsolatedTasks.is_in(api.backend.ledger().rules());
+    let kind = match raw.retryable {
+        _ if is_lost => ErrorKind::Lost,
+        Some(false) => ErrorKind::WorkerFinal,
+        _ => ErrorKind::Worker,
+    };
     let error = api.backend.ledger().job_error(kind, message);
 
     // A failure is never refused, so a result that can't be stored is left out.
-    let result = raw.result.map(|result| result.get().to_owned()).filter(|text| text.len() <= RESULT_BYTES_MAX);
+    let result =
+        raw.result.map(|result| result.get().to_owned()).filter(|text| text.len() <= RESULT_BYTES_MAX && !is_lost);
     let how = match input::masked(api, job, fence, result).await? {
         Some(result) => LeaseOutcome::FailedWithResult(error, result),
         None => LeaseOutcome::Failed(error),
     };
-    End::new(how, raw.delay, Output::shortened(raw.output)?)
+    let notes = Vec::from_iter(notes::pause_share(api, job, fence, raw.pause_share)?);
+    Ok(End { notes, ..End::new(how, raw.delay, Output::shortened(raw.output)?)? })
 }
 
-fn released(body: &[u8], fence: Fence) -> Result<End, Problem> {
+fn released(api: &Api, job: JobId, fence: Fence, body: &[u8]) -> Result<End, Problem> {
     let raw: RawRelease = json::read_optional(body)?;
     check_fence(raw.fence, fence)?;
-    End::new(LeaseOutcome::Released, raw.delay, Output::shortened(raw.output)?)
+    let notes = notes::pause_share(api, job, fence, raw.pause_share)?.into_iter();
+    let notes = notes.chain(notes::avoid(api, job, fence, raw.avoid)?).collect();
+    Ok(End { notes, ..End::new(LeaseOutcome::Released, raw.delay, Output::shortened(raw.output)?)? })
 }
 
 #[derive(Serialize, ToSchema)]
@@ -250,10 +274,10 @@ pub(super) async fn records_of_end(
     verb: LeaseAction,
     body: &[u8],
 ) -> Result<Vec<Record>, Problem> {
-    let End { how, delay_ms, output } = match verb {
+    let End { how, delay_ms, output, notes } = match verb {
         LeaseAction::Complete => completed(api, job, fence, body).await?,
         LeaseAction::Fail => failed(api, job, fence, body).await?,
-        _ => released(body, fence)?,
+        _ => released(api, job, fence, body)?,
     };
     let end = Box::new(LeaseEnd { job, fence, how });
     let (place, output_tail) = output.store(api, job, fence, true).await?;
@@ -263,7 +287,7 @@ pub(super) async fn records_of_end(
     } else {
         Record::LeaseEndWith(end, Box::new(details))
     };
-    Ok(place.into_iter().chain([end]).collect())
+    Ok(place.into_iter().chain(notes).chain([end]).collect())
 }
 
 pub(super) fn answer_to_end(job: JobId, fence: Fence, outcome: Option<Outcome>) -> Result<LeaseEnded, Problem> {

@@ -5,13 +5,13 @@ use crate::{Api, schema};
 use relais_protocol::ids::LeaseRequestId;
 use relais_protocol::jobs::kind::JobKind;
 use relais_protocol::jobs::lease::{
-    EXTERNAL, GRANT_MAX, LEASE_MS, LEASE_MS_MAX, LEASE_MS_MIN, LeaseRequest, TASK_PREFIX,
+    EXTERNAL, GRANT_MAX, LEASE_MS, LEASE_MS_MAX, LEASE_MS_MIN, LeaseRequest, NAMESPACE_KEY, TASK_PREFIX,
 };
 use relais_protocol::jobs::spec::{LABELS_MAX, Labels, QueueName};
 use relais_protocol::queues::queue::QueuePattern;
 use relais_protocol::time::{duration_text, parse_duration_ms};
 use relais_spec::fields::{FieldErrors, push};
-use relais_spec::job::task_error;
+use relais_spec::job::{namespace_error, task_error};
 use serde::Deserialize;
 use std::time::Duration;
 use utoipa::ToSchema;
@@ -38,6 +38,9 @@ pub(crate) struct RawLeaseRequest {
     /// task, specify `kinds` as well.
     #[schema(min_items = 1, max_items = 1000)]
     tasks: Option<Vec<String>>,
+    /// The worker receives only the jobs of this namespace; `default` by default.
+    #[schema(min_length = 1, max_length = 200)]
+    namespace: Option<String>,
     #[schema(value_type = Option<schema::Labels>)]
     labels: Option<Labels>,
     #[schema(minimum = 1, maximum = 100, default = 1)]
@@ -62,7 +65,7 @@ pub(crate) fn check(raw: RawLeaseRequest, id: u128) -> Result<(LeaseRequest, Dur
         worker: worker(raw.worker, &mut errors),
         queues: queues(raw.queues, &mut errors),
         kinds: [kinds(raw.kinds, raw.tasks.is_some(), &mut errors), tasks(raw.tasks, &mut errors)].concat(),
-        labels: labels(raw.labels, &mut errors),
+        labels: labels(raw.labels, raw.namespace, &mut errors),
         max: max(raw.max, &mut errors),
         lease_ms: duration(raw.lease.as_deref(), "/lease", LEASE_MS, LEASE_MS_MIN, LEASE_MS_MAX, &mut errors),
     };
@@ -187,10 +190,15 @@ fn kinds(names: Option<Vec<String>>, has_tasks: bool, errors: &mut FieldErrors) 
     names
 }
 
-fn labels(labels: Option<Labels>, errors: &mut FieldErrors) -> Labels {
-    let labels = labels.unwrap_or_default();
+fn labels(labels: Option<Labels>, namespace: Option<String>, errors: &mut FieldErrors) -> Labels {
+    let mut labels = labels.unwrap_or_default();
     if labels.len() > LABELS_MAX {
         push(errors, "/labels", "has more than 16 labels");
+    }
+    labels.remove(NAMESPACE_KEY);
+    if let Some(namespace) = namespace {
+        namespace_error(&namespace).into_iter().for_each(|why| push(errors, "/namespace", why));
+        labels.insert(NAMESPACE_KEY.to_owned(), namespace);
     }
     labels
 }

@@ -69,7 +69,9 @@ fn print_groups(printer: Printer, groups: &[FailureGroup], now: Option<UnixMs>) 
     let mut table = Table::new(printer, &["ID", "JOBS", "NAME", "QUEUE", "LAST", "ERROR"]);
     for group in groups {
         let last = relative_time(Some(&group.last_failed_at), now);
-        table.row([&group.id, &group.count.to_string(), &group.name, &group.queue, &last, &group.error]);
+        let name =
+            group.namespace.as_ref().map_or(group.name.clone(), |namespace| format!("{} ({namespace})", group.name));
+        table.row([&group.id, &group.count.to_string(), &name, &group.queue, &last, &group.error]);
     }
     table.print()?;
     printer.note("to retry a group, run `relais retry --failure ID` with the filters that you used here");

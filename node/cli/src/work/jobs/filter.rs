@@ -46,6 +46,12 @@ pub(crate) struct Filter {
     /// Only tasks with this name
     #[arg(long, value_name = "NAME")]
     task: Option<String>,
+    /// Only external jobs in this namespace
+    #[arg(long, value_name = "NAME")]
+    namespace: Option<String>,
+    /// Only jobs that currently hold this unique key
+    #[arg(long, value_name = "KEY")]
+    unique_key: Option<String>,
     /// Only jobs with this text in their name, command, labels, arguments or error
     #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     search: Option<String>,
@@ -78,7 +84,7 @@ impl Filter {
     }
 
     /// Returns the options that can be given once, with their names in the query string.
-    fn single_values(&self) -> [(&'static str, &Option<String>); 9] {
+    fn single_values(&self) -> [(&'static str, &Option<String>); 11] {
         [
             ("queue", &self.queue),
             ("name", &self.name),
@@ -86,6 +92,8 @@ impl Filter {
             ("group", &self.group),
             ("schedule", &self.schedule),
             ("task", &self.task),
+            ("namespace", &self.namespace),
+            ("unique_key", &self.unique_key),
             ("search", &self.search),
             ("since", &self.since),
             ("until", &self.until),

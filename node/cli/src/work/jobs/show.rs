@@ -69,6 +69,7 @@ fn print_table(printer: Printer, response: &Response) -> Result<(), Failure> {
         table.field("marked as done", &format!("by {}: {}", mark.by.as_deref().unwrap_or("hand"), mark.note));
     }
     table.field("queue", &job.queue);
+    table.field("namespace", job.namespace.as_deref().unwrap_or_default());
     table.field("share", job.share.as_deref().unwrap_or_default());
     table.field("priority", &job.priority.to_string());
     let labels: Vec<String> = job.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();

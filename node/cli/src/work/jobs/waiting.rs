@@ -1,10 +1,13 @@
 //! `relais jobs start` and `relais jobs update`: changes of jobs that wait.
 
-use crate::shared::args::ClientOptions;
+use crate::shared::args::{ClientOptions, duration};
 use crate::shared::failure::Failure;
 use crate::work::jobs::job_ref::{JobRef, Owner};
+use crate::work::submit::start_time::StartTime;
 use relais_client::{Request, types};
+use relais_protocol::time::duration_text;
 use serde_json::json;
+use std::time::Duration;
 
 /// Start jobs now instead of waiting for their scheduled time or next retry
 #[derive(clap::Args)]
@@ -19,13 +22,20 @@ pub(crate) struct Start {
     jobs: Selection,
 }
 
-/// Change the priority of waiting jobs
+/// Change the priority or the start time of waiting jobs
 #[derive(clap::Args)]
-#[command(after_help = "Example:\n  relais jobs update last --priority 100")]
+#[command(after_help = "Examples:\n  relais jobs update last --priority 100\n  relais jobs update last --delay 2h")]
+#[command(group = clap::ArgGroup::new("change").required(true).multiple(true))]
 pub(crate) struct Update {
     /// The new priority, from 0 to 100; higher-priority jobs start first
-    #[arg(long, value_parser = clap::value_parser!(u8).range(0..=100))]
-    priority: u8,
+    #[arg(long, group = "change", value_parser = clap::value_parser!(u8).range(0..=100))]
+    priority: Option<u8>,
+    /// The new start time, such as `2026-11-23 02:00` or `02:00` in local time
+    #[arg(long, group = "change", value_name = "TIME")]
+    at: Option<StartTime>,
+    /// The new start time, counted from now
+    #[arg(long, group = "change", value_name = "DURATION", value_parser = duration, conflicts_with = "at")]
+    delay: Option<Duration>,
     #[command(flatten)]
     jobs: Selection,
 }
@@ -51,8 +61,17 @@ impl Start {
 
 impl Update {
     pub(crate) async fn run(self) -> Result<u8, Failure> {
-        let body = json!({"priority": self.priority}).to_string();
-        let describe = |job: &types::Job| format!("{} now has priority {}", job.id, self.priority);
+        let delay = self.delay.map(|delay| duration_text(delay.as_millis() as u64));
+        let run_at = self.at.as_ref().map(|at| &at.text);
+        let mut body = json!({"priority": self.priority, "run_at": run_at, "delay": delay});
+        // A node of the previous release knows only the priority.
+        body.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, value| !value.is_null()));
+        let body = body.to_string();
+
+        let start = run_at.map(|at| format!("starts at {at}")).or(delay.map(|delay| format!("starts in {delay}")));
+        let changes: Vec<String> =
+            self.priority.map(|priority| format!("has priority {priority}")).into_iter().chain(start).collect();
+        let describe = |job: &types::Job| format!("{} now {}", job.id, changes.join(" and "));
         self.jobs.change(|id| Request::patch(format!("/v1/jobs/{id}"), body.clone()), describe).await
     }
 }

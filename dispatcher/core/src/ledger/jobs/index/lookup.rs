@@ -31,6 +31,8 @@ impl<'a> Lookup<'a> {
             group: _,
             schedule_names: _,
             task,
+            namespace,
+            ids,
             search,
         } = filter;
 
@@ -42,7 +44,11 @@ impl<'a> Lookup<'a> {
             filter,
             states: StateName::ALL.into_iter().filter(|state| states.is_empty() || states.contains(state)).collect(),
             terms,
-            needs_rows: submitted_by.is_some() || node.is_some() || search.is_some(),
+            needs_rows: submitted_by.is_some()
+                || node.is_some()
+                || search.is_some()
+                || namespace.is_some()
+                || ids.is_some(),
         }
     }
 

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the requirements that make the class of a queued job. Those of a retry include the nodes that it avoids.
 pub(super) fn class_of(job: &Job) -> Cow<'_, Requires> {
-    let mut class = Cow::Borrowed(&job.spec.options().requires);
+    let mut class = job.requirements_of_worker();
     if let Some(nodes) = job.avoided_nodes() {
         class.to_mut().fields.set(field::FailedOn(nodes.to_vec()));
     }

@@ -12,11 +12,19 @@ use std::sync::Arc;
 pub(in crate::ledger::queues) struct ShareUsage {
     /// Its last turn by the offset of each priority. They are kept while it has queued jobs.
     pub(super) turns: Vec<(u8, Turn)>,
-    /// Its recent starts, if its queue limits their rate.
+    /// Its recent starts, if its queue limits their rate. A share has no use for the `pass`, which holds the end of its pause.
     pub(super) rate: QueueUsage,
 }
 
 impl ShareUsage {
+    pub(in crate::ledger::queues) fn paused_until(&self) -> Option<UnixMs> {
+        (self.rate.pass > 0).then_some(UnixMs(self.rate.pass))
+    }
+
+    pub(super) fn set_paused_until(&mut self, end: Option<UnixMs>) {
+        self.rate.pass = end.map_or(0, |end| end.0);
+    }
+
     pub(super) fn turn(&self, offset: u8) -> Option<Turn> {
         self.turns.iter().find(|(own, _)| *own == offset).map(|(_, turn)| *turn)
     }
@@ -32,7 +40,7 @@ pub(in crate::ledger::queues) struct Share {
     pub(in crate::ledger::queues) name: String,
     pub(in crate::ledger::queues) queued: u64,
     pub(in crate::ledger::queues) running: u32,
-    /// It has used up its rate until this time.
+    /// It is paused, or has used up its rate, until this time.
     pub(in crate::ledger::queues) throttled_until: Option<UnixMs>,
     pub(super) usage: ShareUsage,
     /// The resource class and the offset of each of its lanes, sorted.
@@ -40,6 +48,10 @@ pub(in crate::ledger::queues) struct Share {
 }
 
 impl Share {
+    pub(in crate::ledger::queues) fn paused_until(&self, now: UnixMs) -> Option<UnixMs> {
+        self.usage.paused_until().filter(|end| *end > now)
+    }
+
     pub(in crate::ledger::queues) fn is_at_limit(&self, limits: ShareLimits) -> bool {
         limits.concurrency.is_some_and(|limit| self.running >= limit)
     }

@@ -33,7 +33,7 @@ impl ReadyQueues {
         }
 
         if let Some(now) = now {
-            let until = rate.and_then(|rate| share.usage.rate.closed_until(now, rate));
+            let until = rate.and_then(|rate| share.usage.rate.closed_until(now, rate)).max(share.paused_until(now));
             if let Some(old) = std::mem::replace(&mut share.throttled_until, until) {
                 self.throttled_shares.remove(&(old, key()));
             }
@@ -94,6 +94,20 @@ impl ReadyQueues {
         }
     }
 
+    /// `None` ends the pause.
+    pub(in crate::ledger::queues) fn pause_share(
+        &mut self,
+        queue: &QueueName,
+        name: &str,
+        end: Option<UnixMs>,
+        now: UnixMs,
+    ) {
+        self.queue_mut(queue);
+        self.change_usage(queue, name, Some(now), |usage, _| {
+            usage.set_paused_until(end.and(end.max(usage.paused_until())))
+        });
+    }
+
     pub(super) fn end_throttling_of_shares(&mut self, now: UnixMs) {
         while self.throttled_shares.first().is_some_and(|(at, _)| *at <= now)
             && let Some((_, (queue, name))) = self.throttled_shares.pop_first()
@@ -125,13 +139,16 @@ impl ReadyQueues {
         }
     }
 
-    /// Forgets the starts of the shares that have had none for a whole period.
+    /// Forgets the starts of the shares that have had none for a whole period, and the pauses that are over.
     pub(in crate::ledger) fn remove_old_starts(&mut self, now: UnixMs) {
         let is_old = |usage: &ShareUsage, rate: Option<Rate>| {
             usage.rate.starts.last().zip(rate).is_some_and(|((at, _), rate)| at.plus(rate.per_ms) <= now)
         };
         for (queue, name) in self.shares_with(is_old) {
             self.change_usage(&queue, &name, Some(now), |usage, _| usage.rate.starts.clear());
+        }
+        for (queue, name) in self.shares_with(|usage, _| usage.paused_until().is_some_and(|end| end <= now)) {
+            self.pause_share(&queue, &name, None, now);
         }
     }
 
@@ -140,6 +157,7 @@ impl ReadyQueues {
         for (queue, name) in self.shares_with(|_, _| true) {
             self.change_usage(&queue, &name, Some(now), |usage, rate| {
                 usage.turns.iter_mut().for_each(|(_, (at, _))| *at = now.min(*at));
+                usage.set_paused_until(usage.paused_until().map(|end| UnixMs(end.0.saturating_sub(ms))));
                 if let Some(rate) = rate {
                     usage.rate.correct_times(ms, now, rate);
                 }
@@ -150,6 +168,9 @@ impl ReadyQueues {
     /// Must be called after the jobs are added, and before the flows are restored.
     pub(in crate::ledger::queues) fn restore_shares(&mut self, rows: Vec<ShareRow>, now: UnixMs) {
         for (queue, name, stored) in rows {
+            if stored.paused_until().is_some() {
+                self.queue_mut(&queue);
+            }
             self.change_usage(&queue, &name, Some(now), |usage, _| *usage = stored);
         }
         self.changed_shares.clear();

@@ -22,6 +22,7 @@ const FIELDS = [
   "queue",
   "name",
   "task",
+  "namespace",
   "node",
   "label",
   "group",
@@ -138,6 +139,7 @@ export function Filter({ view }: { view: Way }) {
       <label>
         Task
         <FilterInput field="task" placeholder="all" title="The task's full name" />
+        <FilterInput field="namespace" placeholder="all" title="The namespace of tasks and other external jobs" />
       </label>
       <label>
         Label

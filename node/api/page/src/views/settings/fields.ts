@@ -27,6 +27,8 @@ const ACCESS_KEY: Field[] = [
   { name: "secret_access_key", label: "Secret access key", input: "secret" },
 ];
 
+const OUTBOX: Field = { name: "outbox", label: "Outbox table" };
+
 function port(usual: number): Field {
   return { name: "port", label: "Port", input: "number", example: String(usual) };
 }
@@ -44,12 +46,19 @@ function database(label: string, usualPort: number, needsPassword = false): Defi
   return { label, fields };
 }
 
+function withOutbox({ label, fields }: DefinitionType): DefinitionType {
+  return { label, fields: [...fields, OUTBOX] };
+}
+
 export const TYPES: Record<"connections" | "channels", Record<string, DefinitionType>> = {
   connections: {
-    postgres: database("PostgreSQL", 5432),
-    mysql: database("MySQL", 3306),
+    postgres: withOutbox(database("PostgreSQL", 5432)),
+    mysql: withOutbox(database("MySQL", 3306)),
     mssql: database("SQL Server", 1433, true),
-    sqlite: { label: "SQLite", fields: [{ name: "path", label: "Path", required: true, example: "/srv/shop.db" }] },
+    sqlite: {
+      label: "SQLite",
+      fields: [{ name: "path", label: "Path", required: true, example: "/srv/shop.db" }, OUTBOX],
+    },
     file: { label: "Directory", fields: [{ name: "path", label: "Path", required: true, example: "/srv/export" }] },
     s3: {
       label: "Amazon S3",

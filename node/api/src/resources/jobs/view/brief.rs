@@ -100,7 +100,7 @@ impl<'a> BriefJobView<'a> {
             labels: (!options.labels.is_empty()).then_some(&options.labels),
             metadata: non_empty(&options.metadata).map(stored_json),
             array: options.origin.as_ref().and_then(ArrayView::of),
-            completes: options.origin.as_ref().and_then(CompletesView::of),
+            completes: CompletesView::of(&job.spec),
             scheduled_at: job.spec.run().map(|run| Time(run.time)),
             depends_on: options.depends_on.iter().map(dependency).collect(),
             attempts: listed_attempts.iter().map(|one| attempt(one, names)).collect(),

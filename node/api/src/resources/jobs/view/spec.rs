@@ -31,6 +31,16 @@ pub(super) struct SpecView<'a> {
     #[schema(value_type = Option<BTreeMap<String, String>>, nullable = false)]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) secrets: Option<BTreeMap<&'a str, &'a str>>,
+    /// Omitted for the default namespace.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) namespace: Option<&'a str>,
+    /// If true, the payload is replaced with `{}` when the job succeeds. Omitted if false.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) drop_payload: bool,
+    /// Only in an `on_complete` job. Omitted if false.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) only_on_failure: bool,
     pub(super) files: Vec<FileView>,
     pub(super) delay: Option<Duration>,
     pub(super) timeout: Option<Duration>,
@@ -69,6 +79,9 @@ impl<'a> SpecView<'a> {
             priority: spec.priority,
             payload,
             secrets: spec.fields.secrets().map(|named| named.iter().map(|(own, stored)| (&**own, &**stored)).collect()),
+            namespace: options.requires.fields.namespace().map(String::as_str),
+            drop_payload: spec.fields.drops_payload().is_some(),
+            only_on_failure: spec.fields.only_on_failure().is_some() && options.origin.is_none(),
             files: spec.files().iter().filter(|file| !file.is_folder()).map(FileView::of).collect(),
             delay: match options.start {
                 StartTime::After(_) if spec.fields.debounce().is_some() => None,
