@@ -76,6 +76,8 @@ pub enum Input {
     Unanswered(u64),
     /// A heartbeat of this dispatcher arrived.
     Heard(DispatcherTerm, NodeId),
+    /// This instance of a service only finishes its work, so its replacement may start beside it.
+    Draining(JobId, Fence),
     /// The facts about this node have changed.
     Facts(NodeFacts),
     /// Whether this node is the whole cluster. Then it needs no lease, since no other node can take over its jobs.
@@ -235,6 +237,7 @@ impl Worker {
                 self.heartbeat_at = if facts == self.facts { self.heartbeat_at } else { now };
                 self.facts = facts;
             }
+            Input::Draining(job, fence) => self.on_draining(job, fence),
             Input::Far(is_far) => self.in_flight.set_far(is_far),
             Input::Alone(alone) => self.alone = alone,
             Input::AwaitJobs(stop_timeout_ms) => {

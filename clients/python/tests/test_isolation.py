@@ -6,6 +6,7 @@ import time
 import pytest
 import tenants
 from conftest import is_alive, until
+from receiver import Receiver
 
 from relais_jobs import JobFailed, Relais, RequestRefused
 from relais_jobs.testing import local
@@ -20,6 +21,17 @@ def connect(cluster, monkeypatch):
     return connect
 
 
+@pytest.fixture
+def channel(cluster):
+    """A job outside of workflows and schedules opens an alert only if it has a channel."""
+    receiver = Receiver()
+    cluster.relais("channels", "set", "ops", "webhook", f"url=http://127.0.0.1:{receiver.server_port}/")
+    cluster.relais("cluster", "set", "alert_to=ops")
+    yield
+    cluster.relais("cluster", "set", "alert_to=none")
+    receiver.close()
+
+
 def lines(cluster, name):
     file = cluster.folder / name
     return file.read_text().splitlines() if file.exists() else []
@@ -29,7 +41,7 @@ def outcomes(job):
     return [attempt["outcome"] for attempt in job.info()["attempts"]]
 
 
-def test_a_namespace_has_its_own_workers_keys_failures_and_alerts(cluster, worker, connect):
+def test_a_namespace_has_its_own_workers_keys_failures_and_alerts(cluster, worker, connect, channel):
     for namespace in ("", "staging"):
         worker("tenants:app", "-c", "1", RELAIS_NAMESPACE=namespace)
     apps = {"default": connect(), "staging": connect("staging")}

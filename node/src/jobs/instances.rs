@@ -5,6 +5,7 @@ use crate::base::node::Node;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::record::Record;
+use relais_worker::core::Input;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,9 +24,10 @@ pub(crate) async fn report_health(node: Arc<Node>, client: Arc<DispatcherClient>
             all.insert((*attempt, if instance.is_proven { Stage::Proven } else { Stage::Healthy }, term));
         }
         let can_drain = Feature::IsolatedTasks.is_in(node.ledger.read().rules());
-        all.extend(
-            draining.borrow_and_update().iter().filter(|_| can_drain).map(|attempt| (*attempt, Stage::Draining, term)),
-        );
+        for &(job, fence) in draining.borrow_and_update().iter().filter(|_| can_drain) {
+            node.worker.input(Input::Draining(job, fence));
+            all.insert(((job, fence), Stage::Draining, term));
+        }
         let records: Vec<Record> = all.difference(&told).map(|&(attempt, stage, _)| record(attempt, stage)).collect();
 
         let is_idle = all.is_empty();

@@ -17,7 +17,8 @@ use serde::de::DeserializeOwned;
 pub(crate) const OWNERS: &[(&str, &str)] = &[
     (
         "Attempt",
-        "units output_at failed_on grown_lease usage allowance output_parts keeps_running cannot_move timed_by_worker",
+        "units output_at failed_on grown_lease usage allowance output_parts keeps_running cannot_move timed_by_worker \
+         avoided_labels outlasts_timeout",
     ),
     ("AttemptInput", "limits waits_for confined"),
     ("AuditEntry", "scope"),
@@ -36,7 +37,8 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
          instance healthy_at basis healthy_for proven marks mark sql links started_by wait_for timeout timed_out descendants \
          latest share debounce continued_by receipts distinct_items needs_every_node left_out_nodes ephemeral_nodes \
          remaining_nodes last_success_time turn_since trial in_trial granted_links unique_in_queue due_for late_steps \
-         held_for_peer followed needs_staying_node secrets trigger_file preferred_node",
+         held_for_peer followed needs_staying_node secrets trigger_file preferred_node only_on_failure ended_with \
+         drops_payload draining",
     ),
     ("NodeFacts", "units images unhealthy unfit starts_exclusive_work stop_timeout"),
     (
@@ -47,7 +49,8 @@ pub(crate) const OWNERS: &[(&str, &str)] = &[
     ("QueueRow", "set_at paused_by_queue_admin"),
     (
         "Requires",
-        "resources image task container confined failed_on excluded_nodes closed_nodes needs_staying_node unreserved",
+        "resources image task container confined failed_on excluded_nodes closed_nodes needs_staying_node unreserved \
+         namespace avoided_labels",
     ),
     ("Retry", "from_start"),
     (

@@ -2,7 +2,7 @@
 //! away.
 
 use super::Worker;
-use relais_protocol::ids::JobId;
+use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::jobs::role::JobRole;
 use relais_protocol::message::StartOrder;
 use std::collections::BTreeSet;
@@ -13,6 +13,8 @@ pub(super) enum Claim {
     Unit(String, String),
     /// A service, and the number of an instance.
     Instance(String, u32),
+    /// What is left of `Instance` once the attempt has given up its number. It excludes no other job.
+    Draining(JobId),
 }
 
 pub(super) fn claims_of(order: &StartOrder) -> BTreeSet<Claim> {
@@ -26,9 +28,15 @@ pub(super) fn claims_of(order: &StartOrder) -> BTreeSet<Claim> {
 impl Worker {
     /// Returns whether a job runs here as the instance of a service.
     pub(crate) fn is_instance(&self, job: JobId) -> bool {
-        self.running
-            .get(&job)
-            .is_some_and(|running| running.claims.iter().any(|claim| matches!(claim, Claim::Instance(..))))
+        let is_of_instance = |claim: &Claim| matches!(claim, Claim::Instance(..) | Claim::Draining(_));
+        self.running.get(&job).is_some_and(|running| running.claims.iter().any(is_of_instance))
+    }
+
+    pub(super) fn on_draining(&mut self, job: JobId, fence: Fence) {
+        if let Some(running) = self.running.get_mut(&job).filter(|running| running.fence == fence) {
+            running.claims.retain(|claim| !matches!(claim, Claim::Instance(..)));
+            running.claims.insert(Claim::Draining(job));
+        }
     }
 
     /// Returns whether anything but instances runs here.

@@ -414,7 +414,7 @@ fn is_displaced(ledger: &Ledger, attempt: (JobId, Fence), running: &BTreeSet<(Jo
         let [own_instance, instance] =
             [own, other].map(|job| job.role().instance().map(|one| (&one.service, one.number)));
         let shares_unit = units_of(own).any(|unit| units_of(other).any(|taken| taken == unit));
-        shares_unit || own_instance.is_some() && own_instance == instance
+        shares_unit || own_instance.is_some() && own_instance == instance && !other.is_draining()
     })
 }
 

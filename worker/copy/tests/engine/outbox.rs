@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 const WAITING: &str = "SELECT count(*) FROM jobs WHERE error IS NULL";
 
 fn task(number: u64) -> Value {
-    json!({"kind": "external", "requires": {"task": "charge"}, "payload": {"args": [number], "name": "Zoë"}})
+    let (labels, payload) = (json!({"half": (number % 2).to_string()}), json!({"args": [number], "name": "Zoë"}));
+    json!({"kind": "external", "requires": {"task": "charge"}, "labels": labels, "payload": payload})
 }
 
 /// The SQLite client doesn't wait for a lock unless it is told to.
@@ -35,13 +36,14 @@ fn open(node: &Node, database: &Database, end: &End) {
 }
 
 fn submitted(node: &Node) -> Vec<u64> {
-    let jobs = node.run("jobs --task charge --limit 2000 -o jsonl");
+    // One list holds at most 500 jobs.
+    let halves = [0, 1].map(|half| node.run(&format!("jobs --label half={half} --limit 500 -o jsonl")));
     let number = |line: &str| {
         let job: Value = line.parse().unwrap();
         assert_eq!(job["payload"]["name"], "Zoë");
         job["payload"]["args"][0].as_u64().unwrap()
     };
-    let mut numbers: Vec<u64> = jobs.lines().map(number).collect();
+    let mut numbers: Vec<u64> = halves.iter().flat_map(|jobs| jobs.lines()).map(number).collect();
     numbers.sort_unstable();
     numbers
 }

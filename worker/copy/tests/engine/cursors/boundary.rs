@@ -2,7 +2,7 @@
 
 use crate::node::Node;
 use crate::random_trees::Dice;
-use crate::run::{Folder, THEN};
+use crate::run::{Folder, THEN, size};
 use crate::servers::databases::{self, Database, mysql, postgres, sqlite};
 use relais_protocol::time::UnixMs;
 use serde_json::{Value, json};
@@ -261,7 +261,9 @@ fn write_until(stopped: &AtomicBool, database: &Database, writer: u64, updates: 
     }
 }
 
-fn thirty_loads_beside_writers(database: fn() -> Database) {
+fn loads_beside_writers(database: fn() -> Database) {
+    // The writers keep a core busy, and jobs yield to them and to all other tests.
+    let count = if size("RELAIS_LONG", 0) == 1 { 30 } else { 6 };
     for route in [Route::Upsert, Route::Append] {
         let load = Load::new(database(), route);
         load.insert(1, NOON);
@@ -273,7 +275,7 @@ fn thirty_loads_beside_writers(database: fn() -> Database) {
                 scope.spawn(move || write_until(stopped, database, writer, route == Route::Upsert));
             }
             // The writers must stop even if a run fails.
-            let loads = scope.spawn(|| (0..30).map(|_| load.run().1).collect::<String>()).join();
+            let loads = scope.spawn(|| (0..count).map(|_| load.run().1).collect::<String>()).join();
             stopped.store(true, Relaxed);
             loads.unwrap()
         });
@@ -285,11 +287,11 @@ fn thirty_loads_beside_writers(database: fn() -> Database) {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn a_busy_table_of_postgres_arrives_whole() {
-    thirty_loads_beside_writers(postgres);
+    loads_beside_writers(postgres);
 }
 
 #[test]
 #[ignore = "needs MariaDB"]
 fn a_busy_table_of_mariadb_arrives_whole() {
-    thirty_loads_beside_writers(mysql);
+    loads_beside_writers(mysql);
 }

@@ -30,9 +30,9 @@ fn without_marker(folder: &Folder) -> Vec<String> {
 fn parts_have_each_row_once_and_replace_the_parts_of_the_run_before() {
     for database in all() {
         fill(&database);
-        let folder = Folder::of(&["part-list.csv"]);
+        let (folder, query) = (Folder::of(&["part-list.csv"]), "SELECT * FROM t -- all\n;");
         for (column, parts) in [("id", 5), ("price", 4), ("day", 3), ("seen", 2)] {
-            let copy = database.query("SELECT * FROM t -- all\n;", &folder.end()).set("to.format", "csv");
+            let copy = database.query(query, &folder.end()).set("to.format", "csv");
             let accepts_snapshots = column != "price";
             let copy = copy.set("to.allow_inexact", accepts_snapshots);
             let ended = copy.set("from.split.column", column).set("from.split.parts", parts).run().ok();
@@ -42,7 +42,8 @@ fn parts_have_each_row_once_and_replace_the_parts_of_the_run_before() {
             assert_eq!([&ended.result["rows"], &ended.progress["rows"]], [20, 20]);
         }
         database.sql("DELETE FROM t");
-        database.export("t", &folder.end()).set("to.format", "csv").set("from.split.column", "id").run().ok();
+        let copy = database.query(query, &folder.end());
+        copy.set("to.format", "csv").set("from.split.column", "id").run().ok();
         assert_eq!(without_marker(&folder), ["part-00-00000.csv", "part-list.csv"]);
         assert_eq!(folder.read("part-00-00000.csv"), "id,price,day,seen\n");
     }
