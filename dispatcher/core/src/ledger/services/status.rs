@@ -79,7 +79,7 @@ impl Ledger {
     #[must_use]
     pub fn instances(&self, service: &str) -> Vec<(Job, InstanceState)> {
         let mut open: Vec<&Open> = self.services.with_draining(service).collect();
-        open.sort_by_key(|open| open.instance.number);
+        open.sort_by_key(|open| (open.instance.number, !open.is_draining));
         open.into_iter().filter_map(|open| Some((self.job(open.job)?, self.state_of_instance(open)))).collect()
     }
 

@@ -5,7 +5,7 @@ import { quoted } from "../commands";
 import { useResource } from "../live/resource";
 import { DataTable, Empty, ErrorMessage, Loading, Prose } from "../parts/widgets";
 import { hrefOfService } from "../router";
-import { Actions, isTroubled, POLL_MS, Status } from "./services/parts";
+import { Actions, currentInstances, isTroubled, POLL_MS, Status } from "./services/parts";
 
 export function Services() {
   const { value, error, again } = useResource<ServicePage>(
@@ -66,12 +66,13 @@ export function Services() {
   );
 }
 
-function Instances({ of: { instances, healthy } }: { of: Service }) {
+function Instances({ of }: { of: Service }) {
+  const instances = currentInstances(of);
   const nodes = [...new Set(instances.flatMap(({ node }) => node ?? []))];
   const trouble = instances.map((one) => one.reason ?? one.error).find((text) => text !== null);
   return (
     <>
-      {healthy} of {instances.length} healthy{nodes.length > 0 && <span class="muted">, on {nodes.join(", ")}</span>}
+      {of.healthy} of {instances.length} healthy{nodes.length > 0 && <span class="muted">, on {nodes.join(", ")}</span>}
       {trouble && (
         <small>
           <Prose text={trouble} />

@@ -1,6 +1,7 @@
 //! `relais services logs`: prints the output of all instances, and follows each from one job to the next.
 
 use super::Name;
+use super::show::current_instances;
 use crate::shared::args::ClientOptions;
 use crate::shared::failure::{EXIT_INTERRUPTED, Failure};
 use crate::shared::signals::unless_interrupted;
@@ -75,14 +76,17 @@ impl Logs {
 
     async fn follow_all(&self, client: &Client, options: &ClientOptions, mut service: Service) -> Result<u8, Failure> {
         let mut shown = BTreeSet::new();
-        let mut busy_instances = BTreeSet::new();
+        let mut busy_instances: BTreeMap<String, u64> = BTreeMap::new();
         let mut printing = FuturesUnordered::new();
         loop {
             let is_first = shown.is_empty();
             let sources = self.sources(client, &service, is_first).await?;
             let has_labels = self.instance.is_none() && service.instances.len().max(sources.len()) > 1;
             for (number, source) in sources {
-                if busy_instances.contains(&number) || !shown.insert(source.job.clone()) {
+                // A job that has ended prints its last lines first. One that drains goes on beside its replacement.
+                let has_ended = |job: &String| service.instances.iter().all(|one| one.job != *job);
+                let waits = busy_instances.iter().any(|(job, busy)| *busy == number && has_ended(job));
+                if waits || !shown.insert(source.job.clone()) {
                     continue;
                 }
                 if !is_first {
@@ -91,16 +95,16 @@ impl Logs {
 
                 let selection = if is_first { self.selection.clone() } else { self.selection.streams() };
                 let selection = selection.labelled(has_labels.then(|| source.label(number)));
-                busy_instances.insert(number);
-                printing.push(async move { (number, self.print(&source.job, selection, options).await) });
+                busy_instances.insert(source.job.clone(), number);
+                printing.push(async move { (self.print(&source.job, selection, options).await, source.job) });
             }
 
             tokio::select! {
-                Some((number, code)) = printing.next() => {
+                Some((code, job)) = printing.next() => {
                     if code? == EXIT_INTERRUPTED {
                         return Ok(EXIT_INTERRUPTED);
                     }
-                    busy_instances.remove(&number);
+                    busy_instances.remove(&job);
                 }
                 () = tokio::time::sleep(LOOK_INTERVAL) => {}
             }
@@ -143,7 +147,7 @@ impl Logs {
         }
 
         let mut sources = BTreeMap::new();
-        for instance in service.instances.iter().filter(|one| is_wanted(one.number)) {
+        for instance in current_instances(service).filter(|one| is_wanted(one.number)) {
             let number = instance.number;
             let last = ended.remove(&number);
             if instance.node.is_none() {

@@ -16,7 +16,7 @@ pub(crate) fn trouble(service: &Service) -> Option<String> {
         return lacking(&service.lacks);
     }
     let of_failure = service.instances.iter().filter(|one| one.failures >= 2).find_map(|one| one.error.as_ref());
-    let why = of_failure.or_else(|| service.instances.iter().find_map(|one| one.reason.as_ref()));
+    let why = of_failure.or_else(|| current_instances(service).find_map(|one| one.reason.as_ref()));
     if ["failing", "down", "degraded"].contains(&service.status.as_str()) {
         let why = why.map(|why| format!(": {why}")).unwrap_or_default();
         return Some(one_line(&format!("it is {}{why}", service.status)));
@@ -59,11 +59,12 @@ pub(super) fn list(printer: Printer, response: &Response) -> Result<(), Failure>
         }
         Format::Table => {
             let mut table = Table::new(printer, &["NAME", "STATUS", "HEALTHY", "NODES"]);
-            for Service { name, status, healthy, instances, .. } in &services {
+            for service in &services {
+                let Service { name, status, healthy, instances, .. } = service;
                 let nodes: Vec<&str> = instances.iter().filter_map(|one| one.node.as_deref()).collect();
                 let nodes = if nodes.is_empty() { "-".to_owned() } else { nodes.join(", ") };
                 let healthy = if status == "unknown" { "?".to_owned() } else { healthy.to_string() };
-                table.row([name, status, &format!("{healthy} of {}", instances.len()), &nodes]);
+                table.row([name, status, &format!("{healthy} of {}", current_instances(service).count()), &nodes]);
             }
             table.print()?;
             let mut troubles =
@@ -125,6 +126,11 @@ pub(super) fn one(printer: Printer, response: &Response) -> Result<(), Failure> 
     }
     table.print()?;
     warn(printer, &service)
+}
+
+/// Returns the instances without those that drain beside their replacement, which is listed next.
+pub(super) fn current_instances(service: &Service) -> impl Iterator<Item = &Instance> {
+    service.instances.chunk_by(|one, next| one.number == next.number).filter_map(<[Instance]>::last)
 }
 
 pub(super) fn places(printer: Printer, response: &Response) -> Result<(), Failure> {

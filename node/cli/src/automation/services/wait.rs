@@ -3,6 +3,7 @@
 //! After a rollback the service is healthy again, so its status can't tell. The deploys since the change do.
 
 use super::POLL_INTERVAL;
+use super::show::current_instances;
 use crate::shared::failure::{Failure, is_unsafe, one_line};
 use crate::shared::output::Printer;
 use relais_client::types::{Deploy, Instance, Service};
@@ -172,14 +173,14 @@ impl Waiter {
 
 /// Says how far the instances are, unless all have followed.
 fn progress(service: &Service) -> Option<String> {
-    let total = service.instances.len();
     if service.status == "stopped" {
-        return (total > 0).then(|| format!("{total} still running"));
+        let running = service.instances.len();
+        return (running > 0).then(|| format!("{running} still running"));
     }
 
     // Without deploys, the cluster may not know whether an instance is proven.
     let is_done = |one: &&Instance| one.state == "healthy" && !one.outdated && (one.proven || service.deploy.is_none());
-    let done = service.instances.iter().filter(is_done).count();
+    let (done, total) = (current_instances(service).filter(is_done).count(), current_instances(service).count());
     if done == total {
         return None;
     }

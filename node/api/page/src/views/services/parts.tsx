@@ -51,7 +51,7 @@ function LastDeploy({ of }: { of: Service }) {
   const done = of.instances.filter((one) => one.proven && !one.outdated).length;
   return (
     <small>
-      Deploy {of.deploy.number}: {done} of {of.instances.length} instances are healthy.
+      Deploy {of.deploy.number}: {done} of {currentInstances(of).length} instances are healthy.
     </small>
   );
 }
@@ -88,4 +88,9 @@ export function Actions({ of: { name, queue = "default", status }, onChange }: {
       {button("Stop")}
     </>
   );
+}
+
+/** The instances without those that drain beside their replacement, which is listed next. */
+export function currentInstances({ instances }: Service): Instance[] {
+  return instances.filter((one, index) => one.number !== instances[index + 1]?.number);
 }
