@@ -1,6 +1,7 @@
 """Tasks stay apart from those of other namespaces, and no job harms another."""
 
 import json
+import subprocess
 import time
 
 import pytest
@@ -60,7 +61,7 @@ def test_a_namespace_has_its_own_workers_keys_failures_and_alerts(cluster, worke
     assert sum("tenants.where" in json.dumps(alert) for alert in alerts) == 2
 
 
-def test_keys_apply_to_one_task_and_find_its_job(worker, connect):
+def test_keys_apply_to_one_task_and_find_its_job(cluster, worker, connect):
     debounce = {"key": "user-7", "delay": "1h"}
     calls = [task.options(debounce=debounce).submit() for task in (tenants.where, tenants.echo, tenants.echo)]
     assert [job.state() for job in calls] == ["scheduled", "cancelled", "scheduled"]
@@ -70,6 +71,12 @@ def test_keys_apply_to_one_task_and_find_its_job(worker, connect):
     assert len({first.id, other.id, elsewhere.id}) == 3
     assert tenants.where.options(unique="user-7").submit().id == first.id
     assert (tenants.where.find("user-7").id, tenants.where.find("user-8")) == (first.id, None)
+
+    for unclear in ([], ["--task", "tenants.where"], ["--namespace", "default"]):
+        with pytest.raises(subprocess.CalledProcessError):
+            cluster.relais("cancel", "--unique-key", "user-7", *unclear)
+    cluster.relais("cancel", "--unique-key", "user-7", "--namespace", "staging")
+    assert (first.state(), elsewhere.state()) == ("scheduled", "cancelled")
 
     tenants.echo.find("user-7").cancel()
     assert (other.state(), tenants.echo.find("user-7")) == ("cancelled", None)

@@ -1,5 +1,6 @@
 """Every committed order gets exactly one job, and no other order gets one."""
 
+import json
 import signal
 import sqlite3
 import subprocess
@@ -131,3 +132,11 @@ def test_django_commits_although_it_cannot_reach_the_cluster(cluster, tmp_path):
     until("an empty outbox", lambda: not connection.execute("SELECT 1 FROM relais_outbox").fetchone())
     assert arguments_of(cluster, "confirm") == [0, 1]
     assert "outbox" not in cluster.relais("alerts")
+
+    change = ["connections", "set", "lite", "sqlite", f"path={file}"]
+    with pytest.raises(subprocess.CalledProcessError):
+        cluster.relais(*change)
+    assert "relais_outbox" in cluster.relais("connections", "show", "lite")
+    cluster.relais(*change, "outbox=none")
+    assert "outbox" not in json.loads(cluster.relais("connections", "show", "lite", "-o", "json"))
+    cluster.relais(*change)

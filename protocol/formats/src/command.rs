@@ -16,8 +16,8 @@ use relais_protocol::size::parse_bytes;
 
 /// The variable with the input of an array's member.
 pub const ARRAY_INPUT: &str = "RELAIS_ARRAY_INPUT";
-/// The variables of the command line that a job may set, although their names begin with `RELAIS_`.
-const CLIENT_VARIABLES: [&str; 2] = ["RELAIS_ADDR", "RELAIS_TOKEN"];
+/// The variables of clients that a job may set, although their names begin with `RELAIS_`.
+const CLIENT_VARIABLES: [&str; 3] = ["RELAIS_ADDR", "RELAIS_NAMESPACE", "RELAIS_TOKEN"];
 const COMMAND_SHAPE: &str = "must be an array of strings, such as [\"python3\", \"report.py\"]";
 
 record! {

@@ -1,15 +1,12 @@
 """Stores a job in the application's own transaction, for the cluster to submit once that commits.
 
-The cluster polls the table. To spare the job that wait, the library also submits it right after the commit, with the
-same idempotency key.
+Only the cluster submits a row. If the library did so too, rows could overtake each other, and their rights would depend
+on who came first.
 """
 
 from __future__ import annotations
 
-import logging
 import re
-import time
-from collections.abc import Callable
 from typing import Any
 
 from .app import Call
@@ -20,17 +17,10 @@ from .transport import HttpTransport
 from .values import encode
 
 TABLE = "relais_outbox"
-# The request that is waiting for its commit shouldn't also wait for a cluster that is down. These are in seconds.
-SUBMIT_LIMIT = 0.5
-PAUSE_AFTER_FAILURE = 10.0
-
-log = logging.getLogger("relais_jobs")
 
 
 class Row:
     """One job for an outbox table."""
-
-    paused_until = 0.0
 
     def __init__(self, call: Call[Any]) -> None:
         if not isinstance(call, Call):
@@ -53,19 +43,6 @@ class Row:
 
     def submit_in_test(self) -> None:
         self.app.transport.send("POST", "jobs", self.job.encode())
-
-    def submit_early(self, delete: Callable[[], object]) -> None:
-        """Tries once to submit the committed job. It never raises, because the cluster will submit the row anyway."""
-        transport = self.app.transport
-        if not isinstance(transport, HttpTransport) or time.monotonic() < Row.paused_until:
-            return
-        try:
-            transport.send_once("POST", "jobs", self.job.encode(), key=None, limit=SUBMIT_LIMIT)
-            # If the cluster can't reach the database for longer than keys last, a leftover row would be a second job.
-            delete()
-        except Exception as error:  # noqa: BLE001 - the transaction has committed, so nothing may look like a rollback
-            log.warning("leaving job %s in the outbox for the cluster to submit: %s", self.id, error)
-            Row.paused_until = time.monotonic() + PAUSE_AFTER_FAILURE
 
 
 def explain_missing_table(error: Exception, table: str) -> None:

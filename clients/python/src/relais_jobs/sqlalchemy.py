@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import functools
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from typing import Any
@@ -20,7 +19,7 @@ INFO_KEY = "relais_outbox"
 
 @dataclass
 class _Pending:
-    """What to do once a transaction or savepoint has committed."""
+    """The jobs that a test submits once a transaction or savepoint has committed."""
 
     actions: list[Callable[[], None]] = field(default_factory=list)
     is_committed: bool = False
@@ -48,14 +47,6 @@ def submit_in_transaction(
         outbox.explain_missing_table(error, table)
         raise
 
-    def delete() -> None:
-        with connection.engine.begin() as later:
-            later.execute(rows.delete().where(rows.c.id == row.id))
-
-    # A session that joins an outer transaction doesn't really commit, and a request mustn't block an event loop.
-    if isinstance(own.get_bind(), sa.Engine) and not connection.dialect.is_async:
-        _pending_of(own).actions.append(functools.partial(row.submit_early, delete))
-
 
 def _pending_of(session: Session) -> _Pending:
     innermost = session.get_nested_transaction() or session.get_transaction()
@@ -71,7 +62,6 @@ def _note_commit(session: Session) -> None:
 
 @sa.event.listens_for(Session, "after_transaction_end")
 def _finish(session: Session, transaction: SessionTransaction) -> None:
-    """By now the session has returned its connection, so deleting a row can't exhaust the pool."""
     pending = session.info.get(INFO_KEY, {}).pop(transaction, None)
     if not (pending and pending.is_committed):
         return

@@ -230,7 +230,7 @@ pub(crate) fn plan(
     }
     raw.check_secrets(api, caller)?;
     if id.kind == DocumentKind::Connection {
-        connections::check_outbox(api, &raw)?;
+        connections::settle_outbox(api, &mut raw, before.as_ref())?;
         connections::fill_in_time_zone(api, &mut raw, before.as_ref())?;
     }
 

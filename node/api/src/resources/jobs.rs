@@ -223,8 +223,10 @@ pub(crate) fn filter(request: &Request, ledger: &Ledger, names: &NodeNames) -> R
         );
     }
     if let Some(key) = query.one("unique_key")? {
-        let holders = ledger.unique_holders(key).into_iter();
-        filter.ids = Some(holders.filter(|job| filter.passes(job)).map(|job| job.id).collect());
+        let mut holders = ledger.unique_holders(key);
+        holders.retain(|job| filter.passes(job));
+        unique_keys::check_one_owner(key, &holders).map_err(wrong)?;
+        filter.ids = Some(holders.iter().map(|job| job.id).collect());
     }
     Ok(filter)
 }

@@ -66,22 +66,12 @@ def submit_in_transaction(call: Call[Any], *, using: str | None = None, table: s
 
     connection = transaction.get_connection(using)
     quoted = ".".join(map(connection.ops.quote_name, table.split(".")))
-
-    def execute(statement: str, *values: str) -> None:
-        with connection.cursor() as cursor:
-            cursor.execute(statement, values)
-
-    def delete() -> None:
-        execute(f"DELETE FROM {quoted} WHERE id = %s", row.id)
-
     try:
-        execute(f"INSERT INTO {quoted} (id, job) VALUES (%s, %s)", row.id, row.job)
+        with connection.cursor() as cursor:
+            cursor.execute(f"INSERT INTO {quoted} (id, job) VALUES (%s, %s)", (row.id, row.job))
     except DatabaseError as error:
         outbox.explain_missing_table(error, table)
         raise
-    # With manual transaction management, Django can't tell when the commit happens.
-    if connection.in_atomic_block or connection.get_autocommit():
-        transaction.on_commit(lambda: row.submit_early(delete), using=using)
 
 
 def enqueue_on_commit(task: Any, /, *args: Any, **kwargs: Any) -> None:

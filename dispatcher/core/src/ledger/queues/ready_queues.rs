@@ -464,8 +464,7 @@ impl ReadyQueues {
     pub(in crate::ledger) fn remove_idle(&mut self) {
         let virtual_time = self.virtual_time;
         self.queues.retain(|name, queue| {
-            let has_pause = || queue.shares.values().any(|share| share.usage.paused_until().is_some());
-            let is_needed = queue.is_stored() || queue.flow.pass > virtual_time || has_pause();
+            let is_needed = queue.is_stored() || queue.flow.pass > virtual_time || queue.has_paused_share();
             if !is_needed {
                 self.changed_flows.insert(name.clone());
             }

@@ -75,6 +75,23 @@ fn a_pause_survives_a_restart_and_is_never_shortened() {
 }
 
 #[test]
+fn a_pause_outlasts_the_last_job_of_its_queue() {
+    let mut fixture = Fixture::new(1);
+    let pause = |ms| Record::SharePaused(QueueName::default(), "acme".into(), ms);
+    let submit = |id| in_share("acme", external("default", 50, id, JobOptions::default()));
+    fixture.apply(pause(None));
+    fixture.apply(submit(1));
+    fixture.apply(pause(Some(60_000)));
+    fixture.apply(Record::Cancel { job: JobId(1), reason: "".into() });
+    fixture.apply(Record::Delete { job: JobId(1) });
+
+    fixture.apply(submit(2));
+    assert!(lease_all(&mut fixture).is_empty());
+    fixture.apply(pause(None));
+    assert_eq!(lease_all(&mut fixture), [2]);
+}
+
+#[test]
 fn a_failure_handler_follows_a_lost_worker_but_no_success_or_cancellation() {
     let mut fixture = Fixture::new(1);
     let mut handler = spec(JobOptions::default());

@@ -43,9 +43,25 @@ fn parse(raw: &RawSettings) -> Result<Connection, Problem> {
     Connection::parse(&raw.settings.clone().into()).map_err(|wrong| Problem::invalid_field(wrong.pointer, wrong.detail))
 }
 
-/// A node of the previous release couldn't read a connection with an outbox.
-pub(super) fn check_outbox(api: &Api, raw: &RawSettings) -> Result<(), Problem> {
-    check_feature(api, raw.settings.get("outbox").map(|_| Feature::Outboxes), "/outbox")
+/// An outbox is removed only on request. Its application would go on committing rows that nobody reads.
+pub(super) fn settle_outbox(api: &Api, raw: &mut RawSettings, before: Option<&Document>) -> Result<(), Problem> {
+    match raw.settings.get("outbox").filter(|table| !table.is_null()) {
+        Some(table) if table == "none" => {
+            raw.settings.retain(|name, _| !matches!(name.as_str(), "outbox" | "outbox_kinds"));
+            Ok(())
+        }
+        // A node of the previous release couldn't read a connection with an outbox.
+        Some(_) => check_feature(api, Some(Feature::Outboxes), "/outbox"),
+        None if stored_settings(before).given("outbox").is_some() => Err(Problem::invalid_field(
+            "/outbox",
+            "is missing, but the connection has an outbox; name its table to keep it, or set it to `none` to stop reading it",
+        )),
+        None => Ok(()),
+    }
+}
+
+fn stored_settings(stored: Option<&Document>) -> Json {
+    stored.and_then(|stored| Json::parse(&stored.text).ok()).unwrap_or_default()
 }
 
 /// Gives a database connection the server's time zone by default. A stored connection without the field is from before 0.10.0.
@@ -61,7 +77,7 @@ pub(super) fn fill_in_time_zone(api: &Api, raw: &mut RawSettings, before: Option
         return if zone == SERVER_ZONE { is_known } else { Ok(()) };
     }
 
-    let before = before.and_then(|stored| Json::parse(&stored.text).ok()).unwrap_or_default();
+    let before = stored_settings(before);
     let stays_in_utc = has_zones(before.get("type").as_str().as_deref()) && before.given("time_zone").is_none();
     if !stays_in_utc && is_known.is_ok() {
         raw.settings.insert("time_zone".to_owned(), SERVER_ZONE.into());
@@ -73,7 +89,7 @@ pub(super) fn fill_in_time_zone(api: &Api, raw: &mut RawSettings, before: Option
 pub(crate) async fn set(api: &Api, request: &Request, name: &str) -> HandlerResult {
     let (mut raw, nodes) = read(&request.body)?;
     let change = Change::begin(api, &request.caller, DocumentKind::Connection.named(name)).await?;
-    check_outbox(api, &raw)?;
+    settle_outbox(api, &mut raw, change.before.as_ref())?;
     fill_in_time_zone(api, &mut raw, change.before.as_ref())?;
     raw.store(api, change, nodes).await
 }

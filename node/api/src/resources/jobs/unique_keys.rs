@@ -5,8 +5,10 @@
 use crate::Api;
 use crate::commit::wait_until_applied;
 use relais_protocol::ids::{Index, JobId};
+use relais_protocol::jobs::job::Job;
 use relais_protocol::jobs::spec::{JobSpec, QueueName};
 use relais_spec::Warning;
+use std::collections::BTreeSet;
 
 /// Returns the queue of a job whose unique key holds for all queues.
 pub(super) fn queue_with_shared_key(spec: &JobSpec) -> Option<QueueName> {
@@ -27,4 +29,19 @@ pub(super) fn warning_now(api: &Api, queue: &QueueName, holder: JobId) -> Option
          keys unique per queue"
     );
     (other != *queue).then(|| Warning::new("/unique/key", detail))
+}
+
+/// Refuses a filter that finds a key in several tasks or namespaces, since cancelling by it would hit unrelated work.
+pub(super) fn check_one_owner(key: &str, holders: &[Job]) -> Result<(), String> {
+    let owner_of = |job: &Job| {
+        let requires = &job.spec.options().requires;
+        let task = requires.fields.task().map_or("no task", String::as_str);
+        format!("{task} in the namespace `{}`", requires.effective_namespace())
+    };
+    let owners: BTreeSet<String> = holders.iter().map(owner_of).collect();
+    if owners.len() < 2 {
+        return Ok(());
+    }
+    let owners = Vec::from_iter(owners).join(", ");
+    Err(format!("the unique key `{key}` is held by unrelated jobs ({owners}); also filter by `task` or `namespace`"))
 }

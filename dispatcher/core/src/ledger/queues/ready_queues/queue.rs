@@ -76,7 +76,11 @@ impl Queue {
 
     /// Returns whether all data about the queue can be dropped.
     pub(super) fn is_unused(&self) -> bool {
-        !self.is_stored() && self.flow == QueueUsage::default()
+        !self.is_stored() && self.flow == QueueUsage::default() && !self.has_paused_share()
+    }
+
+    pub(super) fn has_paused_share(&self) -> bool {
+        self.shares.values().any(|share| share.usage.paused_until().is_some())
     }
 
     pub(in crate::ledger::queues) fn share_limits(&self) -> ShareLimits {

@@ -106,6 +106,9 @@ impl ReadyQueues {
         self.change_usage(queue, name, Some(now), |usage, _| {
             usage.set_paused_until(end.and(end.max(usage.paused_until())))
         });
+        if self.queue_mut(queue).is_unused() {
+            self.queues.remove(queue);
+        }
     }
 
     pub(super) fn end_throttling_of_shares(&mut self, now: UnixMs) {
