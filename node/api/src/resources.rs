@@ -5,6 +5,7 @@ pub(crate) mod apply;
 pub(crate) mod cluster;
 pub(crate) mod cursors;
 pub(crate) mod definitions;
+mod durations;
 pub(crate) mod events;
 pub(crate) mod grants;
 pub(crate) mod history;

@@ -2,12 +2,13 @@
 
 pub(crate) mod database;
 pub(crate) mod fields;
+pub(crate) mod outbox;
 
 use crate::bandwidth::Timetable;
-use crate::outbox::Outbox;
 use crate::path;
 use crate::written::{Input, Invalid, Parsed, Record};
 use fields::{Addressing, ConnectionFields};
+use outbox::Outbox;
 use relais_protocol::json_text::Json;
 use serde_json::Value;
 use std::collections::BTreeMap;

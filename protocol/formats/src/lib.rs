@@ -49,6 +49,7 @@ pub use command::{
 pub use complete::{OwnFiles, QUIET_MS};
 pub use connection::database::{Database, DatabaseServer, SERVER_ZONE};
 pub use connection::fields::{ConnectionFields, Tls};
+pub use connection::outbox::Outbox;
 pub use connection::{Azure, Connection, Http, KeyId, S3, Secret, Service, ServicePrincipal, Sftp};
 pub use copy::added::Added;
 pub use copy::fields::{CopyFields, EndFields, SourceFields, TargetFields};
@@ -62,7 +63,7 @@ pub use format::{Compression, FileType, Format};
 pub use increments::{FILES_REMEMBERED, increments_identity, increments_identity_with};
 pub use message::{MessageFields, MessagePayload};
 pub use noop::NoopPayload;
-pub use outbox::{Outbox, OutboxKey, OutboxPage, OutboxTask};
+pub use outbox::{OutboxKey, OutboxPage, OutboxTask};
 pub use path::check_name;
 pub use payload::{Payload, PayloadFields, pin_window};
 pub use reading::{

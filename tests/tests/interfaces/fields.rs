@@ -13,7 +13,9 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// These need a file beside the document, or another step. The tests of SQL, messages and cursors cover them.
-const WITHOUT_SAMPLE: [&str; 3] = ["/payload/file", "/payload/attach", "/payload/cursor/commit/after"];
+/// `only_on_failure` is valid only in a follow-up, so it is part of the sample of `on_complete`.
+const WITHOUT_SAMPLE: [&str; 4] =
+    ["/only_on_failure", "/payload/file", "/payload/attach", "/payload/cursor/commit/after"];
 
 /// Returns the pointer and the type of each field in a type. A list stands for its first item.
 fn fields_in(described: &Type, pointer: &str) -> Vec<(String, Type)> {

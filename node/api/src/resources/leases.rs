@@ -36,7 +36,6 @@ mod repeats;
 pub(crate) mod reports;
 mod request;
 
-pub(crate) use notes::delay_ms;
 pub(crate) use request::RawLeaseRequest;
 
 /// How long to wait until this node has applied the new leases.

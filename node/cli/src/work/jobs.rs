@@ -12,5 +12,6 @@ pub(crate) mod last_submit;
 pub(crate) mod list;
 pub(crate) mod result;
 pub(crate) mod show;
+pub(crate) mod start_time;
 pub(crate) mod wait;
 pub(crate) mod waiting;

@@ -7,7 +7,6 @@ mod batch;
 pub(crate) mod files;
 pub(crate) mod input;
 mod spec;
-pub(crate) mod start_time;
 mod warnings;
 pub(crate) mod work;
 

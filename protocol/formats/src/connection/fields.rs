@@ -65,7 +65,7 @@ record! {
         /// If `true`, anyone with access to the connection can run SQL. If `false`, nobody can. If omitted, only admins can.
         sql: Templated<bool> = flag().only_for(&["postgres", "mysql", "mssql", "sqlite"]),
         /// The table from which Relais submits the jobs that an application inserts in its own transactions. `none` removes it.
-        outbox: Templated<Vec<String>> = custom(types::one_or_more(), crate::copy::fields::table).only_for(OUTBOXES),
+        outbox: Templated<Vec<String>> = custom(types::one_or_more(), Input::table_name).only_for(OUTBOXES),
         /// The kinds of job that the outbox accepts; only `external` by default.
         outbox_kinds: Templated<Vec<String>> = custom(types::one_or_more(), job_kinds).only_for(OUTBOXES),
         /// The SFTP server's public host key.

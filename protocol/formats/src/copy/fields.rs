@@ -94,7 +94,7 @@ record! {
         /// A path within the connection, on the node, or among the run's artifacts.
         path: Templated<String> = parsed(types::text(), any_text),
         /// The table, as `orders`, `sales.orders` or `[sales, orders]`.
-        table: Templated<Vec<String>> = custom(one_or_more(), table).only_for(&[DATABASE]),
+        table: Templated<Vec<String>> = custom(one_or_more(), Input::table_name).only_for(&[DATABASE]),
         /// A workflow sets this if the path is among the run's artifacts.
         kept: Templated<bool> = flag().only_for(&[FILES, ROW_FILES]).hidden(),
     }
@@ -267,16 +267,4 @@ fn query(text: &str) -> Result<String, String> {
         return Err("the query is empty or contains a NUL character; provide one SELECT statement".to_owned());
     }
     Ok(query.to_owned())
-}
-
-pub(crate) fn table(field: &Input) -> Parsed<Vec<String>> {
-    let names = match field.json().is_list() {
-        true => field.list(Input::identifier)?,
-        false => field.identifier()?.split('.').map(str::to_owned).collect(),
-    };
-    if !(1..=2).contains(&names.len()) || names.iter().any(String::is_empty) {
-        return Err(field
-            .invalid("this is not a valid table name; use a name like orders, sales.orders or [\"sales\", \"a.b\"]"));
-    }
-    Ok(names)
 }

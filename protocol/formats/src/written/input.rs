@@ -251,6 +251,20 @@ impl Input {
         Ok(host)
     }
 
+    /// Reads the name of a table, after its schema if it has one.
+    pub(crate) fn table_name(&self) -> Parsed<Vec<String>> {
+        let names = match self.json().is_list() {
+            true => self.list(Input::identifier)?,
+            false => self.identifier()?.split('.').map(str::to_owned).collect(),
+        };
+        if !(1..=2).contains(&names.len()) || names.iter().any(String::is_empty) {
+            return Err(self.invalid(
+                "this is not a valid table name; use a name like orders, sales.orders or [\"sales\", \"a.b\"]",
+            ));
+        }
+        Ok(names)
+    }
+
     /// Reads the name of something in a database.
     pub(crate) fn identifier(&self) -> Parsed<String> {
         let text = self.text()?;

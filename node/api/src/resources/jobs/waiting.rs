@@ -5,7 +5,7 @@ use crate::commit::{check_feature, commit};
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::HandlerResult;
-use crate::resources::leases::delay_ms;
+use crate::resources::durations::delay_ms;
 use crate::{Api, read, schema};
 use actix_web::http::StatusCode;
 use relais_protocol::feature::Feature;

@@ -1,23 +1,16 @@
 //! The records for what a worker can ask for along with a heartbeat or the end of a lease.
 
-use super::request;
 use crate::Api;
 use crate::commit::{check_feature, commit_all};
 use crate::http::problem::Problem;
+use crate::resources::durations::delay_ms;
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Fence, JobId};
 use relais_protocol::jobs::lease::LeaseNote;
 use relais_protocol::jobs::spec::{LABELS_MAX, Labels};
 use relais_protocol::record::Record;
 
-const DELAY_MS_MAX: u64 = 366 * 86_400_000;
 const LABEL_BYTES_MAX: usize = 512;
-
-pub(crate) fn delay_ms(text: &str, pointer: &str) -> Result<u64, Problem> {
-    let mut errors = Vec::new();
-    let ms = request::duration(Some(text), pointer, 0, 0, DELAY_MS_MAX, &mut errors);
-    if errors.is_empty() { Ok(ms) } else { Err(Problem::invalid_fields(errors)) }
-}
 
 /// The note is stored once, so that later heartbeats cost no commit and a new dispatcher knows of it.
 pub(super) async fn outlast_timeout(api: &Api, job: JobId, fence: Fence) -> Result<(), Problem> {

@@ -8,6 +8,7 @@ use crate::commit::commit_all;
 use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
+use crate::resources::durations;
 use crate::schema::{self, Id, Time};
 use relais_protocol::feature::Feature;
 use relais_protocol::ids::{Fence, JobId};
@@ -204,7 +205,7 @@ struct End {
 
 impl End {
     fn new(how: LeaseOutcome, delay: Option<String>, output: Output) -> Result<Self, Problem> {
-        let delay_ms = delay.map(|text| notes::delay_ms(&text, "/delay")).transpose()?;
+        let delay_ms = delay.map(|text| durations::delay_ms(&text, "/delay")).transpose()?;
         Ok(Self { how, delay_ms, output, notes: Vec::new() })
     }
 }

@@ -1,6 +1,7 @@
 //! Validation of the body of `POST /v1/leases`.
 
 use crate::http::problem::Problem;
+use crate::resources::durations::duration;
 use crate::{Api, schema};
 use relais_protocol::ids::LeaseRequestId;
 use relais_protocol::jobs::kind::JobKind;
@@ -9,7 +10,6 @@ use relais_protocol::jobs::lease::{
 };
 use relais_protocol::jobs::spec::{LABELS_MAX, Labels, QueueName};
 use relais_protocol::queues::queue::QueuePattern;
-use relais_protocol::time::{duration_text, parse_duration_ms};
 use relais_spec::fields::{FieldErrors, push};
 use relais_spec::job::{namespace_error, task_error};
 use serde::Deserialize;
@@ -90,29 +90,6 @@ pub(crate) async fn check_kinds(api: &Api, ask: &LeaseRequest) -> Result<(), Pro
             let detail =
                 format!("no node has ever supported the kind `{}`; start a node that supports it", ask.kinds[index]);
             Err(Problem::invalid_field(format!("/kinds/{index}"), detail))
-        }
-    }
-}
-
-pub(super) fn duration(
-    text: Option<&str>,
-    pointer: &str,
-    default: u64,
-    minimum: u64,
-    maximum: u64,
-    errors: &mut FieldErrors,
-) -> u64 {
-    let Some(text) = text else { return default };
-    match parse_duration_ms(text) {
-        Ok(ms) if (minimum..=maximum).contains(&ms) => ms,
-        Ok(_) => {
-            let range = if minimum == 0 { "at most".to_owned() } else { format!("from {} to", duration_text(minimum)) };
-            push(errors, pointer, &format!("is `{text}`, but must be {range} {}", duration_text(maximum)));
-            default
-        }
-        Err(why) => {
-            push(errors, pointer, &why);
-            default
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use crate::commit::check_feature;
 use crate::http::problem::Problem;
-use crate::resources::leases::delay_ms;
+use crate::resources::durations::delay_ms;
 use crate::{Api, schema};
 use relais_protocol::feature::Feature;
 use relais_protocol::jobs::spec::QueueName;

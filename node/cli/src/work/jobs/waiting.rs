@@ -3,7 +3,7 @@
 use crate::shared::args::{ClientOptions, duration};
 use crate::shared::failure::Failure;
 use crate::work::jobs::job_ref::{JobRef, Owner};
-use crate::work::submit::start_time::StartTime;
+use crate::work::jobs::start_time::StartTime;
 use relais_client::{Request, types};
 use relais_protocol::time::duration_text;
 use serde_json::json;

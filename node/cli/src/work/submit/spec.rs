@@ -2,11 +2,11 @@
 //!
 //! Only the syntax of the values is checked here. The server checks the rest.
 
-use super::start_time::StartTime;
 use crate::alerting::alerts::AlertOptions;
 use crate::shared::args::label;
 use crate::shared::definitions::secret_for;
 use crate::shared::failure::Failure;
+use crate::work::jobs::start_time::StartTime;
 use relais_protocol::jobs::group::MEMBERS_MAX;
 use relais_protocol::nodes::node::NODE_LABEL;
 use relais_protocol::size::{bytes_text, parse_bytes, parse_cores};
