@@ -84,19 +84,19 @@ def test_one_task_id_has_a_result_in_each_namespace(deploy, name):
         assert app.tasks["till.site"].apply_async(task_id=name).get(WAIT) == site
 
 
-def test_a_job_without_a_namespace_runs_only_in_the_default_one(deploy):
+def test_a_job_without_a_namespace_runs_only_in_the_default_one(deploy, name):
     deploy("staging")
     job = client_for({}).call("till.site")
-    assert client_for({}).call("till.site", fields={"namespace": "staging"}).result(WAIT) == "staging"
+    assert client_for({}).call("till.site", fields={"namespace": f"staging-{name}"}).result(WAIT) == "staging"
     assert job.state() == "queued"
     job.cancel()
 
 
-def test_a_job_that_0_9_0_queued_runs_in_its_namespace(deploy):
+def test_a_job_that_0_9_0_queued_runs_in_its_namespace(deploy, name):
     deploy("staging")
     deploy("production")
     for site in ("staging", "production"):
-        requires = {"task": "till.site", "labels": {"celery_namespace": site}}
+        requires = {"task": "till.site", "labels": {"celery_namespace": f"{site}-{name}"}}
         old = {"kind": "external", "queue": "celery", "requires": requires, "payload": {"args": [], "celery": {}}}
         assert [client_for({}).submit(old).result(WAIT) for _ in range(3)] == [site] * 3
 

@@ -16,7 +16,7 @@ ONE = Decimal(1)
 @pytest.fixture(scope="module", autouse=True)
 def one_worker(cluster):
     app.transport = Relais(cluster.addresses[0], retry_for=60).transport
-    cluster.worker("billing:app", "--concurrency", "2")
+    cluster.worker("billing:app", "--concurrency", "2", "--queue=default", "--queue=late", "--queue=held")
 
 
 @pytest.fixture(params=["cluster", "local"])
