@@ -42,6 +42,7 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 DEFAULT_NAMESPACE = "default"
+CELERY_NAMESPACE_LABEL = "celery_namespace"
 # All clients of this process, so that a test can point them at its own node.
 CLIENTS: weakref.WeakSet[Relais] = weakref.WeakSet()
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any
 from urllib.parse import quote
 
-from ..app import Relais
+from ..app import CELERY_NAMESPACE_LABEL, Relais
 from ..errors import RelaisError
 from ..settings import has_test_node
 from ..transport import HttpTransport
@@ -19,7 +19,7 @@ from .broker_url import BrokerUrl
 CLIENT_OPTIONS = ("addr", "token", "ca", "retry_for")
 PAGE_JOBS = 500
 # Results are looked up by this label, which the jobs of every version have.
-NAMESPACE_LABEL = "celery_namespace"
+NAMESPACE_LABEL = CELERY_NAMESPACE_LABEL
 
 
 class Client(Relais):

@@ -14,7 +14,7 @@ import time
 import uuid
 from collections.abc import Callable
 
-from ..app import DEFAULT_NAMESPACE
+from ..app import CELERY_NAMESPACE_LABEL, DEFAULT_NAMESPACE
 from ..application import Application
 from ..errors import RelaisError, RequestRefused, Unreachable
 from ..execution import failure
@@ -93,9 +93,11 @@ class Feed:
             "labels": config.labels,
         }
         self.ask |= {"queues": config.queues} if config.queues else {}
-        # Only by naming the default namespace does a Celery worker get the jobs that 0.9.0 queued with a label for it.
-        if config.is_celery or app.client.namespace != DEFAULT_NAMESPACE:
+        if app.client.namespace != DEFAULT_NAMESPACE:
             self.ask["namespace"] = app.client.namespace
+        elif config.is_celery:
+            # The jobs that 0.9.0 queued require this label. Unlike `namespace`, it also works during an upgrade.
+            self.ask["labels"] = {**config.labels, CELERY_NAMESPACE_LABEL: DEFAULT_NAMESPACE}
         self.noted_nodes: object = None
         self.limit = min(6, max(2, config.lease / 3))
         self.bytes_max = BYTES_MAX
