@@ -345,7 +345,7 @@ class Task(Generic[P, R]):
         return job_options.apply(self._options, self.app.in_namespace(job))
 
     def as_failure_handler(self, failed: Json) -> Json:
-        """Returns the follow-up job with which this task hears that the job `failed` has failed for good."""
+        """Returns the follow-up job that calls this task after the final failure of the job `failed`."""
         self._check_call(1)
         payload = failed.get("payload")
         payload = payload if isinstance(payload, dict) else {}

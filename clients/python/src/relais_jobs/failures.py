@@ -8,7 +8,7 @@ from typing import Any
 
 @dataclass(frozen=True)
 class Failure:
-    """A job that has failed or expired for good. `args` and `kwargs` are in their JSON form."""
+    """A job that failed or expired for good. `args` and `kwargs` are in their JSON form."""
 
     id: str
     task: str
