@@ -1,23 +1,20 @@
 // One turn of node_tasks.py: runs small tasks through one contender, checks their results, and prints the tasks a second.
 //
-// Usage: node node_tasks.mjs whole|brief|bullmq|graphile PORT
+// Usage: node node_tasks.mjs relais|bullmq|graphile PORT
 
 import assert from "node:assert/strict";
-import { randomUUID } from "node:crypto";
+import { fork } from "node:child_process";
 import { once } from "node:events";
-import { Agent, request } from "node:http";
 import { createRequire } from "node:module";
-import { json } from "node:stream/consumers";
+import { fileURLToPath } from "node:url";
+import { Relais } from "../clients/typescript/src/index.ts";
 
 const TASKS = 10_000;
 const CALLERS = 32;
-const WORKERS = 2;
-const TASKS_PER_WORKER = 50;
+const CONCURRENCY = 100;
 
 const contender = process.argv[2];
 const address = { host: "127.0.0.1", port: Number(process.argv[3]) };
-const agent = new Agent({ keepAlive: true });
-const prefer = contender === "brief" ? "return=minimal, lease=brief" : "return=minimal";
 
 // Unlike `import`, this looks in NODE_PATH.
 const requirePeer = createRequire(import.meta.url);
@@ -25,6 +22,8 @@ const requirePeer = createRequire(import.meta.url);
 function double({ number }) {
   return 2 * number;
 }
+
+const doubling = new Relais().task("double", double);
 
 /** Each caller waits until its task is stored before it submits the next one. */
 async function submitAll(submit) {
@@ -35,15 +34,10 @@ async function submitAll(submit) {
   await Promise.all(Array.from({ length: CALLERS }, caller));
 }
 
-async function ask(method, path, body) {
-  const headers = { "Content-Type": "application/json", Prefer: prefer };
-  const sent = request({ ...address, agent, method, path: `/v1/${path}`, headers });
-  sent.end(JSON.stringify(body));
-
-  const [response] = await once(sent, "response");
-  const answer = await json(response);
-  assert.equal(response.statusCode, 200, answer.detail ?? path);
-  return answer;
+async function read(path) {
+  const response = await fetch(`http://${process.env.RELAIS_ADDR}/v1/${path}`);
+  assert.equal(response.status, 200, path);
+  return await response.json();
 }
 
 /** Returns a submit whose calls in the same turn of the event loop share one call of `store`. */
@@ -65,45 +59,36 @@ function gatheredSubmit(store) {
 
 async function storedResults(queue) {
   const path = `jobs?queue=${queue}&state=succeeded&fields=result&limit=500`;
-  const pages = [await ask("GET", path)];
+  const pages = [await read(path)];
   while (pages.at(-1).next_cursor) {
-    pages.push(await ask("GET", `${path}&cursor=${pages.at(-1).next_cursor}`));
+    pages.push(await read(`${path}&cursor=${pages.at(-1).next_cursor}`));
   }
   return pages.flatMap((page) => page.jobs).map((job) => job.result);
 }
 
 async function runRelais(queue) {
-  const lease = { queues: [queue], max: TASKS_PER_WORKER, wait: "1s" };
-  let completed = 0;
-  let ended;
-
-  async function store(payloads) {
-    const jobs = payloads.map((payload) => ({ kind: "external", queue, payload, idempotency_key: randomUUID() }));
-    const { results } = await ask("POST", "jobs:batch", jobs);
-    assert(results.every((result) => result.status === 201));
-  }
-
-  async function worker() {
-    let reports = [];
-    while (completed < TASKS) {
-      const { results, leases } = await ask("POST", "leases:batch", { reports, lease });
-      assert(results.every((result) => result.status === 200));
-      completed += results.length;
-      if (completed === TASKS) ended ??= performance.now();
-
-      reports = leases.map(({ lease_id, job }) => ({ lease_id, action: "complete", body: { result: double(job.payload) } }));
-    }
-  }
-
+  const jobs = [];
   const began = performance.now();
-  await Promise.all([...Array.from({ length: WORKERS }, worker), submitAll(gatheredSubmit(store))]);
-  return { ms: ended - began, results: await storedResults(queue) };
+  await submitAll(async (input) => jobs.push(await doubling.submit(input, { queue })));
+  await jobs.at(-1).result();
+  let succeeded = 0;
+  while (succeeded < TASKS) succeeded = (await read(`jobs:count?queue=${queue}&state=succeeded`)).total;
+  return { ms: performance.now() - began, results: await storedResults(queue) };
+}
+
+async function startRelaisWorker() {
+  process.env.RELAIS_ADDR = `${address.host}:${address.port}`;
+  const command = new URL("../clients/typescript/src/cli.ts", import.meta.url);
+  const flags = ["--concurrency", CONCURRENCY, "--queue", "warm-up,measured"];
+  const worker = fork(command, ["worker", fileURLToPath(import.meta.url), ...flags], { stdio: ["ignore", "ignore", "inherit", "ipc"] });
+  await once(worker, "message");
+  return worker;
 }
 
 async function runBullmq(name) {
   const { Queue, Worker } = requirePeer("bullmq");
   const queue = new Queue(name, { connection: address });
-  const options = { connection: address, concurrency: WORKERS * TASKS_PER_WORKER };
+  const options = { connection: address, concurrency: CONCURRENCY };
   const worker = new Worker(name, async (job) => double(job.data), options);
   await worker.waitUntilReady();
 
@@ -137,8 +122,7 @@ async function runGraphile(identifier) {
   }
 
   // These settings turn its batching on.
-  const concurrentJobs = WORKERS * TASKS_PER_WORKER;
-  const worker = { concurrentJobs, localQueue: { size: concurrentJobs + 1 }, completeJobBatchDelay: 0, failJobBatchDelay: 0 };
+  const worker = { concurrentJobs: CONCURRENCY, localQueue: { size: CONCURRENCY + 1 }, completeJobBatchDelay: 0, failJobBatchDelay: 0 };
   const runner = await graphile.run({ logger, preset: { worker }, taskList: { [identifier]: task } });
   const utils = await graphile.makeWorkerUtils({ logger });
   const store = (payloads) => utils.addJobs(payloads.map((payload) => ({ identifier, payload })));
@@ -155,11 +139,15 @@ async function runGraphile(identifier) {
   return { ms, results };
 }
 
-const run = { bullmq: runBullmq, graphile: runGraphile }[contender] ?? runRelais;
-await run("warm-up");
-const { ms, results } = await run("measured");
-agent.destroy();
+// The Relais worker imports this file for its task.
+if (import.meta.main) {
+  const run = { relais: runRelais, bullmq: runBullmq, graphile: runGraphile }[contender];
+  const worker = contender === "relais" ? await startRelaisWorker() : undefined;
+  await run("warm-up");
+  const { ms, results } = await run("measured");
+  worker?.kill();
 
-results.sort((one, other) => one - other);
-assert.deepEqual(results, Array.from({ length: TASKS }, (_, number) => double({ number })));
-console.log(TASKS / (ms / 1000));
+  results.sort((one, other) => one - other);
+  assert.deepEqual(results, Array.from({ length: TASKS }, (_, number) => double({ number })));
+  console.log(TASKS / (ms / 1000));
+}

@@ -1,13 +1,11 @@
 #!/usr/bin/env python3
-"""Times small tasks from Node.js in Relais, over plain HTTP, in BullMQ and in Graphile Worker.
+"""Times small tasks from Node.js in Relais, BullMQ and Graphile Worker, each through its own library.
 
-Usage: RELAIS_BIN=target/release/relais [RELAIS_RELEASED=RELEASES] NODE_PATH=FOLDER/node_modules benches/node_tasks.py [ROUNDS]
-
-With RELEASES, the program RELEASES/0.9.0/relais is measured, too.
+Usage: RELAIS_BIN=target/release/relais NODE_PATH=FOLDER/node_modules benches/node_tasks.py [ROUNDS]
 
 It needs `npm install bullmq ioredis graphile-worker` in FOLDER, and `redis-server`, `postgres` and `psql` on the PATH. Relais has
-three nodes, BullMQ one Redis with `appendfsync always`, and Graphile Worker one PostgreSQL that syncs. One process has 32 callers
-and works on up to 100 tasks at once. Graphile Worker does less than the others: it stores no result, and deletes a finished job.
+three nodes, BullMQ one Redis with `appendfsync always`, and Graphile Worker one PostgreSQL that syncs. There are 32 callers,
+and up to 100 tasks run at once. Graphile Worker does less than the others: it stores no result, and deletes a finished job.
 """
 
 from __future__ import annotations
@@ -16,11 +14,10 @@ import os
 import signal
 import subprocess
 from contextlib import ExitStack
-from functools import partial
 from pathlib import Path
 
 from servers import free_ports, program, server, start_postgres, start_relais
-from turns import Turn, relais_programs, requested_rounds, take_turns
+from turns import requested_rounds, take_turns
 
 CLIENT = Path(__file__).resolve().with_suffix(".mjs")
 
@@ -30,8 +27,8 @@ def run_client(contender: str, port: int) -> dict[str, float]:
     return {"tasks/s": float(output)}
 
 
-def relais(binary: str, leases: str, stack: ExitStack) -> dict[str, float]:
-    return run_client(leases, start_relais(stack, binary))
+def relais(stack: ExitStack) -> dict[str, float]:
+    return run_client("relais", start_relais(stack, program(os.environ.get("RELAIS_BIN", "relais"))))
 
 
 def bullmq(stack: ExitStack) -> dict[str, float]:
@@ -47,10 +44,4 @@ def graphile(stack: ExitStack) -> dict[str, float]:
 
 
 if __name__ == "__main__":
-    rounds = requested_rounds(__doc__)
-    programs = relais_programs()
-    contenders: dict[str, Turn] = {name: partial(relais, binary, "brief") for name, binary in programs.items()}
-    contenders["relais, whole leases"] = partial(relais, programs["relais"], "whole")
-    contenders["bullmq"] = bullmq
-    contenders["graphile"] = graphile
-    take_turns(contenders, rounds)
+    take_turns({"relais": relais, "bullmq": bullmq, "graphile": graphile}, requested_rounds(__doc__))

@@ -40,7 +40,7 @@ def install_wheels(shell):
 
 def test_each_file_has_its_checksum(shell):
     checked = shell('cd "$FILES"; sha256sum --check SHA256SUMS')
-    assert sorted(re.findall(r"\.(\w+): OK", checked)) == ["deb", "gz", "rpm", "txt", "whl", "whl"]
+    assert sorted(re.findall(r"\.(\w+): OK", checked)) == ["deb", "gz", "rpm", "tgz", "txt", "whl", "whl"]
 
 
 def test_the_program_is_stripped_and_needs_only_the_c_library(shell):

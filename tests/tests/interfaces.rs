@@ -23,5 +23,5 @@ mod python;
 mod rust_client;
 mod secrets;
 mod siege;
-mod typescript_worker;
+mod typescript;
 mod values;

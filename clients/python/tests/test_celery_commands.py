@@ -163,6 +163,17 @@ def test_a_worker_names_the_settings_without_effect_and_obeys_the_others(cluster
     assert "will run up to 3 jobs at a time for these tasks" in said
 
 
+def test_a_worker_writes_its_log_and_pid_files(celery_client, worker, tmp_path):
+    files = [f"--logfile={tmp_path}/%n%I.log", f"--pidfile={tmp_path}/%n.pid"]
+    process = worker("--celery", "bakery", "-n", "ledger@%h", "--skip-checks", *files)
+    log, pidfile = tmp_path / "ledger.log", tmp_path / "ledger.pid"
+    until("the start", lambda: log.exists() and "ready" in log.read_text())
+    assert int(pidfile.read_text()) == process.pid
+
+    process.terminate()
+    assert (process.wait(90), pidfile.exists()) == (0, False)
+
+
 @pytest.mark.parametrize(
     ("arguments", "settings", "advice"),
     [

@@ -37,6 +37,7 @@ def database(cluster):
         until("the table", lambda: connection.execute("SELECT to_regclass('relais_outbox')").fetchone()[0])
         connection.execute("CREATE TABLE orders (id serial PRIMARY KEY)")
         yield env, connection
+    cluster.relais("connections", "set", "shop", "postgres", *settings, "outbox=none", "--secret=password=shop")
     cluster.relais("connections", "delete", "shop")
     server.close()
 
@@ -136,6 +137,8 @@ def test_django_commits_although_it_cannot_reach_the_cluster(cluster, tmp_path):
     change = ["connections", "set", "lite", "sqlite", f"path={file}"]
     with pytest.raises(subprocess.CalledProcessError):
         cluster.relais(*change)
+    with pytest.raises(subprocess.CalledProcessError):
+        cluster.relais("connections", "delete", "lite")
     assert "relais_outbox" in cluster.relais("connections", "show", "lite")
     cluster.relais(*change, "outbox=none")
     assert "outbox" not in json.loads(cluster.relais("connections", "show", "lite", "-o", "json"))

@@ -291,6 +291,10 @@ fn unreadable(error: &serde_json::Error) -> String {
     if text.starts_with("recursion limit") {
         return "is nested more than 128 levels deep".to_owned();
     }
+    if text.contains("hex escape") {
+        return "contains half of a surrogate pair, as when text is cut inside an emoji; cut it between characters"
+            .to_owned();
+    }
     text.split(" at line ").next().unwrap_or_default().to_owned()
 }
 

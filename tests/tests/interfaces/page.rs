@@ -19,16 +19,16 @@ fn home() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/api/page")
 }
 
-pub(super) fn run(program: &str, arguments: &[&str]) -> std::io::Result<Output> {
+fn run(program: &str, arguments: &[&str]) -> std::io::Result<Output> {
     Command::new(program).args(arguments).current_dir(home()).stdin(Stdio::null()).output()
 }
 
-pub(super) fn said(output: &Output) -> String {
+fn said(output: &Output) -> String {
     format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr))
 }
 
 /// Installs the dependencies once for all tests.
-pub(super) fn prepare() {
+fn prepare() {
     static PREPARED: Once = Once::new();
     // If it fails, the next test tries again, and so fails with the same advice.
     PREPARED.call_once_force(|_| {

@@ -71,6 +71,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 const STOP_NOTICE_TIMEOUT: Duration = Duration::from_millis(500);
 /// How often to check whether the node has noticed it.
 const STOP_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+/// The default grace period of a draining instance. It is finishing tasks, which would otherwise be killed on each deploy.
+const DRAINING_GRACE: Duration = Duration::from_hours(1);
 
 /// The time between SIGTERM and SIGKILL, for jobs that set none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -416,6 +418,7 @@ impl Exec {
         let mut cause: Option<Cause> = None;
         let mut stopping: Option<StopReason> = None;
         let mut next_signal: Option<Signal> = None;
+        let mut may_extend_grace = task.fields.grace().is_none();
         let mut timeout = pin!(wait_for_timeout(task.timeout_ms));
         let mut signal_timer = pin!(tokio::time::sleep(Duration::MAX));
         let mut progress = pin!(watch_files(files, task));
@@ -439,6 +442,10 @@ impl Exec {
                 () = &mut signal_timer, if next_signal.is_some() => {
                     if next_signal.take() == Some(Signal::SIGTERM) {
                         signal_timer.set(self.terminate(process, task));
+                        next_signal = Some(Signal::SIGKILL);
+                    } else if may_extend_grace && self.draining.borrow().contains(&(task.job, task.fence)) {
+                        may_extend_grace = false;
+                        signal_timer.set(tokio::time::sleep(DRAINING_GRACE.saturating_sub(self.grace.0)));
                         next_signal = Some(Signal::SIGKILL);
                     } else {
                         process.signal(Signal::SIGKILL);

@@ -157,7 +157,8 @@ def _work(given: argparse.Namespace) -> None:
         time_limit=given.time_limit,
         soft_time_limit=given.soft_time_limit,
     )
-    Worker(config).run()
+    with celery_flags.applied(given):
+        Worker(config).run()
 
 
 def _apply(given: argparse.Namespace) -> None:

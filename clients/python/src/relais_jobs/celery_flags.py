@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import argparse
+import contextlib
 import logging
 import os
 import socket
+import sys
+from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 from .errors import RelaisError
@@ -37,6 +41,9 @@ def add_to(worker: argparse.ArgumentParser) -> None:
         help="the soft time limit for tasks that don't set their own",
     )
     add("-P", "--pool", choices=("prefork", "processes"), help="only prefork is supported")
+    add("--skip-checks", action="store_true", help="don't run Django's system checks at startup")
+    add("--pidfile", metavar="FILE", help="write the worker's process id to this file")
+    add("-f", "--logfile", metavar="FILE", help="append the worker's own log to this file; tasks log to their jobs")
     add("-B", "--beat", action="store_true", help=argparse.SUPPRESS)
     add(*IGNORED_SWITCHES, nargs=0, action=_Ignored, help=argparse.SUPPRESS)
     add(*IGNORED_OPTIONS, action=_Ignored, help=argparse.SUPPRESS)
@@ -55,14 +62,45 @@ def check(given: argparse.Namespace) -> None:
         )
 
 
+@contextlib.contextmanager
+def applied(given: argparse.Namespace) -> Iterator[None]:
+    """Applies the flags that affect the worker's process rather than its tasks."""
+    if given.skip_checks:
+        os.environ["CELERY_SKIP_CHECKS"] = "true"
+
+    name = worker_name(given.hostname or "celery@%h").partition("@")[0]
+    pidfile = Path(_expanded(given.pidfile, name)) if given.pidfile else None
+    try:
+        if given.logfile:
+            with open(_expanded(given.logfile, name), "ab") as file:
+                os.dup2(file.fileno(), sys.stdout.fileno())
+                os.dup2(file.fileno(), sys.stderr.fileno())
+        if pidfile:
+            pidfile.write_text(f"{os.getpid()}\n")
+    except OSError as error:
+        raise RelaisError(f"can't write {error.filename}: {error.strerror}; choose another path") from None
+
+    try:
+        yield
+    finally:
+        if pidfile:
+            pidfile.unlink(missing_ok=True)
+
+
+def _expanded(text: str, name: str = "") -> str:
+    """Replaces Celery's placeholders. All processes share one log, so the pool index is left out."""
+    host = socket.gethostname()
+    short, _, domain = host.partition(".")
+    for placeholder, value in (("%h", host), ("%n", name or short), ("%d", domain), ("%I", ""), ("%i", "0")):
+        text = text.replace(placeholder, value)
+    return text
+
+
 def worker_name(hostname: str | None) -> str:
     """Returns the worker's name in the cluster. The process id keeps it unique."""
     host = socket.gethostname()
     if not hostname:
         return f"{host}:{os.getpid()}"
 
-    short, _, domain = host.partition(".")
-    for placeholder, value in (("%h", host), ("%n", short), ("%d", domain)):
-        hostname = hostname.replace(placeholder, value)
-    name, _, chosen_host = hostname.rpartition("@")
+    name, _, chosen_host = _expanded(hostname).rpartition("@")
     return f"{name or 'celery'}@{chosen_host or host}:{os.getpid()}"

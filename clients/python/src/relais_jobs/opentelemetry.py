@@ -26,17 +26,21 @@ class OpenTelemetry(Middleware):
     @contextmanager
     def submit(self, spec: Json) -> Iterator[None]:
         name = f"submit {spec.get('name', 'job')}"
-        attributes = _attributes("send", spec.get("queue", "default"))
+        attributes = _attributes("submit", "send", spec.get("queue", "default"))
 
-        with self._tracer.start_as_current_span(name, kind=SpanKind.PRODUCER, attributes=attributes):
+        with self._tracer.start_as_current_span(name, kind=SpanKind.PRODUCER, attributes=attributes) as span:
             headers: dict[str, str] = {}
             propagate.inject(headers)
             spec["metadata"] = {**(spec.get("metadata") or {}), **headers}
-            yield
+            try:
+                yield
+            except Exception as error:
+                span.set_attribute("error.type", type(error).__qualname__)
+                raise
 
     @contextmanager
     def run(self, job: CurrentJob) -> Iterator[None]:
-        attributes = _attributes("process", job.queue)
+        attributes = _attributes("run", "process", job.queue)
         attributes["messaging.message.id"] = job.id
         attributes["relais.retries"] = job.retries
 
@@ -58,6 +62,7 @@ class OpenTelemetry(Middleware):
                 raise
             except BaseException as error:
                 span.set_status(StatusCode.ERROR, type(error).__name__)
+                span.set_attribute("error.type", type(error).__qualname__)
                 span.record_exception(error)
                 raise
 
@@ -80,5 +85,10 @@ def _context_of(job: CurrentJob) -> Iterator[None]:
         context.detach(token)
 
 
-def _attributes(operation: str, queue: str) -> Json:
-    return {"messaging.system": "relais", "messaging.operation.type": operation, "messaging.destination.name": queue}
+def _attributes(name: str, operation: str, queue: str) -> Json:
+    return {
+        "messaging.system": "relais",
+        "messaging.operation.name": name,
+        "messaging.operation.type": operation,
+        "messaging.destination.name": queue,
+    }

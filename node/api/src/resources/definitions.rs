@@ -399,6 +399,7 @@ pub(crate) async fn delete(api: &Api, request: &Request, kind: DocumentKind) -> 
     }
 
     find(&api.backend.ledger(), change.caller, &change.id)?;
+    connections::check_no_outbox(api, &change.id)?;
     if kind == DocumentKind::Channel {
         change.authorize(api, None).await?;
         channels::check_unused(api, change.caller, &change.id).await?;

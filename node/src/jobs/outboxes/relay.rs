@@ -89,7 +89,7 @@ impl Relay {
         }
 
         // The list of doubtful rows must stay until the database has marked them.
-        let doubtful = self.doubtful_rows();
+        let doubtful = self.doubtful_rows()?;
         self.rejected.extend(
             page.rows.extract_if(.., |(key, _)| doubtful.contains(key)).map(|(key, _)| (key.seq, DOUBTFUL.to_owned())),
         );
@@ -179,12 +179,15 @@ impl Relay {
     }
 
     /// Returns the rows that may have been submitted so long ago that their idempotency keys no longer prevent a second job.
-    fn doubtful_rows(&self) -> Vec<OutboxKey> {
-        let (ledger, now) = (self.outboxes.node.ledger.read(), self.outboxes.node.clock.unix());
-        let safe_ms = ledger.settings().idempotency_retention_ms / 2;
-        let old =
-            ledger.document(&rows_in_flight_of(&self.name)).filter(|(row, _)| now.since(row.updated_at) >= safe_ms);
-        old.and_then(|(_, list)| serde_json::from_str(&list.text).ok()).unwrap_or_default()
+    fn doubtful_rows(&self) -> Result<Vec<OutboxKey>, String> {
+        let ledger = self.outboxes.node.ledger.read();
+        let Some((row, list)) = ledger.document(&rows_in_flight_of(&self.name)) else { return Ok(Vec::new()) };
+
+        let age_ms = self.outboxes.node.clock.unix().since(row.updated_at);
+        if age_ms < ledger.settings().idempotency_retention_ms / 2 {
+            return Ok(Vec::new());
+        }
+        serde_json::from_str(&list.text).map_err(|error| format!("the list of rows in flight is unreadable: {error}"))
     }
 
     /// Tells the next dispatcher which rows may already have a job.

@@ -10,7 +10,7 @@ use relais_protocol::access::document::DocumentKind;
 use relais_spec::Warning;
 use std::collections::BTreeSet;
 
-/// Follows the rules of `DELETE`: a channel in use stays, and a connection in use goes.
+/// Follows the rules of `DELETE`: a channel in use and a connection with an outbox stay, and any other connection goes.
 pub(super) async fn check_users(api: &Api, caller: &Caller, objects: &[Object]) -> Result<Vec<Warning>, Problem> {
     let deleted = |(kind, of): (Kind, DocumentKind)| {
         let gone = objects.iter().filter(move |object| object.kind == kind && object.after.is_none());
@@ -27,6 +27,7 @@ pub(super) async fn check_users(api: &Api, caller: &Caller, objects: &[Object]) 
 
     let mut warnings = Vec::new();
     for id in pruned {
+        definitions::connections::check_no_outbox(api, &id)?;
         let mut left = users.of(&id);
         left.retain(|user| !planned.contains(&(user.kind.as_str(), user.name.as_str())));
         if left.is_empty() {

@@ -2,14 +2,13 @@
 
 use super::{Change, RawSettings, SettingsView, check_nodes};
 use crate::commit::check_feature;
-use crate::http::problem::Problem;
+use crate::http::problem::{Problem, ProblemKind};
 use crate::http::request::Request;
 use crate::http::response::{HandlerResult, Response};
 use crate::{Api, read, schema};
 use relais_formats::Connection;
 use relais_formats::SERVER_ZONE;
-use relais_protocol::access::document::Document;
-use relais_protocol::access::document::DocumentKind;
+use relais_protocol::access::document::{Document, DocumentId, DocumentKind};
 use relais_protocol::feature::Feature;
 use relais_protocol::jobs::spec::Labels;
 use relais_spec::json::Json;
@@ -58,6 +57,17 @@ pub(super) fn settle_outbox(api: &Api, raw: &mut RawSettings, before: Option<&Do
         )),
         None => Ok(()),
     }
+}
+
+/// Rejects deleting a connection that has an outbox, for the same reason.
+pub(crate) fn check_no_outbox(api: &Api, id: &DocumentId) -> Result<(), Problem> {
+    let settings = stored_settings(api.backend.ledger().document(id).map(|(_, stored)| stored));
+    if id.kind != DocumentKind::Connection || settings.given("outbox").is_none() {
+        return Ok(());
+    }
+    let detail =
+        format!("the {id} has an outbox, whose rows would no longer become jobs; set `outbox` to `none` first");
+    Err(Problem::new(ProblemKind::Conflict, detail))
 }
 
 fn stored_settings(stored: Option<&Document>) -> Json {

@@ -32,6 +32,7 @@ pub(crate) struct JobPatch {
     run_at: Option<String>,
     /// The new start time, counted from now.
     #[schema(value_type = Option<schema::Duration>)]
+    #[serde(default, deserialize_with = "relais_spec::number::text")]
     delay: Option<String>,
 }
 

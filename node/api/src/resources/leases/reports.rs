@@ -127,9 +127,11 @@ pub(crate) struct RawFail {
     lost: Option<bool>,
     /// How long to pause all jobs with this job's queue and `share`.
     #[schema(value_type = Option<schema::Duration>)]
+    #[serde(default, deserialize_with = "relais_spec::number::text")]
     pause_share: Option<String>,
     /// The delay before the next attempt. Overrides the delay from the job's `retry` settings.
     #[schema(value_type = Option<schema::Duration>)]
+    #[serde(default, deserialize_with = "relais_spec::number::text")]
     delay: Option<String>,
     /// Machine-readable details of the failure. Discarded if larger than 64 KiB.
     #[schema(value_type = Option<Value>)]
@@ -145,9 +147,11 @@ pub(crate) struct RawFail {
 pub(crate) struct RawRelease {
     /// The delay before the next attempt.
     #[schema(value_type = Option<schema::Duration>)]
+    #[serde(default, deserialize_with = "relais_spec::number::text")]
     delay: Option<String>,
     /// How long to pause all jobs with this job's queue and `share`.
     #[schema(value_type = Option<schema::Duration>)]
+    #[serde(default, deserialize_with = "relais_spec::number::text")]
     pause_share: Option<String>,
     /// The job waits for a worker that has none of these labels, such as one with a newer version.
     #[schema(value_type = Option<schema::Labels>)]

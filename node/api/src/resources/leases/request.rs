@@ -46,10 +46,12 @@ pub(crate) struct RawLeaseRequest {
     #[schema(minimum = 1, maximum = 100, default = 1)]
     max: Option<i64>,
     #[schema(value_type = Option<schema::Duration>)]
+    #[serde(default, deserialize_with = "relais_spec::number::text")]
     wait: Option<String>,
     #[schema(min_length = 1, max_length = 200)]
     worker: Option<String>,
     #[schema(value_type = Option<schema::Duration>)]
+    #[serde(default, deserialize_with = "relais_spec::number::text")]
     lease: Option<String>,
 }
 

@@ -1,0 +1,12 @@
+export type { Job as JobInfo, JobSpec, Problem } from "./api.ts";
+export { Relais } from "./client.ts";
+export type { RelaisOptions } from "./connection.ts";
+export type { Duration, Time } from "./duration.ts";
+export { Fail, JobFailedError, Postpone, RelaisError, RequestError, Retry, UnreachableError } from "./errors.ts";
+export type { Handler, Middleware, TaskContext } from "./execution.ts";
+export type { Job } from "./job.ts";
+export type { Sendable, Serialized } from "./json.ts";
+export type { JobOptions, Schedule, SubmitOptions, TaskOptions } from "./options.ts";
+export type { OutboxRow, Transaction } from "./outbox.ts";
+export type { Failure } from "./payload.ts";
+export type { Task } from "./task.ts";
