@@ -74,6 +74,13 @@ fn error_line(output: &[u8], parts: &[OutputPart]) -> Option<String> {
     })
 }
 
+/// Returns the line that best sums up an error message, or `None` if the message has only one line.
+pub(crate) fn of_message(message: &str) -> Option<String> {
+    let (first, _) = message.trim().split_once('\n')?;
+    let first = || format!("{:.LINE_CHARS_MAX$}", printable(first).trim());
+    Some(error_line(message.as_bytes(), &[]).unwrap_or_else(first))
+}
+
 fn output_tail_of(job: &Job) -> Option<&[u8]> {
     Some(&job.attempts.last()?.end.as_ref()?.output_tail)
 }

@@ -237,3 +237,15 @@ fn a_long_log_has_levels_colours_and_links() {
 fn people_sign_in_at_a_real_provider() {
     browse_by("http", "sign_on", with_worker_only_node);
 }
+
+#[test]
+#[ignore = "needs Chromium and Node.js"]
+fn actions_affect_only_what_the_user_saw() {
+    browse_by("http", "changes", || Cluster::start(1, Options::default()));
+}
+
+#[test]
+#[ignore = "needs Chromium and Node.js"]
+fn every_view_switches_to_another_node_when_its_node_dies() {
+    browse("node_loss");
+}

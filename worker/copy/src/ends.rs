@@ -225,8 +225,8 @@ pub(crate) async fn test(task: TestTask) -> Result<Option<String>> {
     let (source, _) = open(&service, settings, &Arc::default()).await?;
     tokio::time::timeout(TEST_TIMEOUT, source.check("")).await.map_err(|_| {
         Kind::Failed.because(format!(
-            "no valid response from the storage service within {TEST_TIMEOUT:?}; check its address and \
-                your firewall rules"
+            "no valid response from the storage service within {TEST_TIMEOUT:?}: it is unreachable, or keeps answering with \
+                a server error; check its address and its logs"
         ))
     })??;
     Ok(None)

@@ -7,6 +7,7 @@ use super::recording::Recording;
 use super::sink::Sink;
 use super::{LiveAttempts, OutputLengths, Stream, StreamLimits, TAIL_BYTES, View, WallClock};
 use crate::mask::Mask;
+use futures::FutureExt;
 use parking_lot::Mutex;
 use relais_protocol::ids::JobId;
 use relais_protocol::jobs::inline_output::OutputPart;
@@ -49,9 +50,6 @@ pub struct Capture {
     live: LiveAttempts,
     key: (JobId, u16),
     hold: Option<Hold>,
-    /// Held from a read of a pipe until the data is stored, so that both streams are stored in the order in which they
-    /// are read.
-    turn: tokio::sync::Mutex<()>,
 }
 
 impl Capture {
@@ -67,8 +65,7 @@ impl Capture {
         let state = Sink { recording, mask: None, log: None, clock, pending: Default::default() };
         let (lengths, _) = watch::channel(OutputLengths { running: true, ..OutputLengths::default() });
         live.lock().insert(key, lengths.clone());
-        let turn = tokio::sync::Mutex::new(());
-        Self { state: Arc::new(Mutex::new(state)), lengths, live, key, hold: None, turn }
+        Self { state: Arc::new(Mutex::new(state)), lengths, live, key, hold: None }
     }
 
     pub(super) fn holding(mut self, hold: Hold) -> Self {
@@ -142,31 +139,44 @@ impl Capture {
     /// # Errors
     /// If a descriptor is not a pipe, or reading fails.
     pub async fn pump(&self, stdout: OwnedFd, stderr: OwnedFd) -> io::Result<()> {
-        let (out, err) = tokio::join!(self.pump_one(Stream::Stdout, stdout), self.pump_one(Stream::Stderr, stderr));
-        out.and(err)
-    }
+        let mut pipes = [Pipe::open(Stream::Stdout, stdout)?, Pipe::open(Stream::Stderr, stderr)?];
+        while pipes.iter().any(|pipe| pipe.is_open) {
+            let [stdout, stderr] = &pipes;
+            tokio::select! {
+                ready = stdout.receiver.readable(), if stdout.is_open => ready?,
+                ready = stderr.receiver.readable(), if stderr.is_open => ready?,
+            }
 
-    async fn pump_one(&self, stream: Stream, fd: OwnedFd) -> io::Result<()> {
-        let receiver = pipe::Receiver::from_owned_fd(fd)?;
-        let mut buffer = Vec::new();
-        loop {
-            // The buffer is allocated when there is something to read: most jobs write nothing, and many run at once.
-            receiver.ready(Interest::READABLE).await?;
-            let _turn = self.turn.lock().await;
-            if !read_available(&receiver, &mut buffer)? {
-                continue;
-            }
-            if buffer.is_empty() {
-                return Ok(());
-            }
-            let was_full = buffer.len() >= READ_BYTES;
-            buffer = self.write_reused(stream, buffer).await;
-            buffer.clear();
-            if !was_full {
-                // A job that seldom writes a line should not hold a buffer of 64 KiB.
-                buffer = Vec::new();
+            // The real order of waiting data is unknown. An error usually follows the lines that led to it, so stdout is first.
+            for pipe in pipes.iter_mut().filter(|pipe| pipe.is_open) {
+                self.record_available(pipe).await?;
             }
         }
+        Ok(())
+    }
+
+    async fn record_available(&self, pipe: &mut Pipe) -> io::Result<()> {
+        // The buffer is allocated when there is something to read: most jobs write nothing, and many run at once.
+        if pipe.receiver.ready(Interest::READABLE).now_or_never().is_none() {
+            return Ok(());
+        }
+        let mut buffer = std::mem::take(&mut pipe.buffer);
+        if !read_available(&pipe.receiver, &mut buffer)? {
+            return Ok(());
+        }
+        if buffer.is_empty() {
+            pipe.is_open = false;
+            return Ok(());
+        }
+
+        let was_full = buffer.len() >= READ_BYTES;
+        buffer = self.write_reused(pipe.stream, buffer).await;
+        // A job that seldom writes a line should not hold a buffer of 64 KiB.
+        if was_full {
+            buffer.clear();
+            pipe.buffer = buffer;
+        }
+        Ok(())
     }
 
     /// Waits for a write that is still under way, such as one left behind by a dropped [`Capture::pump`]. On a hung disk, that
@@ -207,6 +217,20 @@ impl Drop for Capture {
             self.state.lock().recording.end();
         }
         self.lengths.send_modify(|lengths| lengths.running = false);
+    }
+}
+
+/// The read end of one of a process's output streams.
+struct Pipe {
+    stream: Stream,
+    receiver: pipe::Receiver,
+    buffer: Vec<u8>,
+    is_open: bool,
+}
+
+impl Pipe {
+    fn open(stream: Stream, fd: OwnedFd) -> io::Result<Self> {
+        Ok(Self { stream, receiver: pipe::Receiver::from_owned_fd(fd)?, buffer: Vec::new(), is_open: true })
     }
 }
 

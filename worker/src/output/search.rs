@@ -7,7 +7,9 @@ use super::{InlineOutput, Output, OutputLengths, Piece, Position, Start, Stream,
 use regex::bytes::{Regex, RegexBuilder};
 use relais_protocol::ids::JobId;
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::io;
+use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -254,6 +256,8 @@ impl Matcher {
     fn find(&self, line: &[u8]) -> Option<Vec<u8>> {
         let line = line.strip_suffix(b"\n").unwrap_or(line);
         let line = line.strip_suffix(b"\r").unwrap_or(line);
+        let visible = without_escapes(line);
+        let line = &*visible;
         let found = self.regex.find(line)?;
         if line.len() <= SHOWN_BYTES {
             return Some(line.to_vec());
@@ -265,6 +269,15 @@ impl Matcher {
         let after = if end < line.len() { "…" } else { "" };
         Some([before.as_bytes(), &line[start..end], after.as_bytes()].concat())
     }
+}
+
+/// Removes terminal escape sequences, so that a search finds text across a colour change, and never matches the codes.
+fn without_escapes(line: &[u8]) -> Cow<'_, [u8]> {
+    static ESCAPES: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r"(?-u)\x1b(?:\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(?:\x07|\x1b\\)|[@-Z\\-_])")
+            .expect("a valid pattern")
+    });
+    if line.contains(&0x1b) { ESCAPES.replace_all(line, &b""[..]) } else { Cow::Borrowed(line) }
 }
 
 /// Returns where the character of UTF-8 at `place` begins.

@@ -83,10 +83,9 @@ export function shortId(id: string): string {
   return `${id.slice(0, 8)}..${id.slice(-8)}`;
 }
 
-/** The line of an error that says most: the last one of a traceback, or else the first. */
-export function gist(message: string): string {
-  const lines = message.trim().split("\n");
-  return (message.startsWith("Traceback") ? lines.at(-1) : lines[0]) ?? "";
+/** The line of an error that explains the most. */
+export function gist({ line, message }: { line?: string; message: string }): string {
+  return line ?? message.trim();
 }
 
 /** A text of the API for the page: without advice on routes, with short ids, and with times of this machine's zone. */
@@ -100,22 +99,6 @@ export function forPeople(text: string): string {
 /** `1 job`, `2 jobs`. */
 export function plural(value: number, one: string, more = `${one}s`): string {
   return `${count(value)} ${value === 1 ? one : more}`;
-}
-
-const DURATION = /^(?:\d+(?:ms|d|h|m|s))+$/;
-
-/** Whether the API takes it as a duration. */
-export function isDuration(text: string): boolean {
-  return DURATION.test(text);
-}
-
-/** `1h30m` in ms; `null` if it is none. */
-export function durationMs(text: string): number | null {
-  if (!isDuration(text)) return null;
-  const units: Record<string, number> = { ms: 1, s: 1e3, m: 6e4, h: 36e5, d: 864e5 };
-  let sum = 0;
-  for (const [, value, unit] of text.matchAll(/(\d+)(ms|d|h|m|s)/g)) sum += Number(value) * (units[unit ?? ""] ?? 0);
-  return sum;
 }
 
 /** The share that a progress text names, such as `50 %`, `3 of 4` or `3/4`, from 0 to 1; `null` if it names none. */

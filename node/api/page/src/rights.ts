@@ -30,12 +30,12 @@ function grantsWith(role: Role): GrantSpec[] {
   return all.filter((grant) => ROLES.indexOf(grant.role) >= ROLES.indexOf(role));
 }
 
+export function matchesQueue(pattern: string, queue: string): boolean {
+  return pattern.endsWith("*") ? queue.startsWith(pattern.slice(0, -1)) : pattern === queue;
+}
+
 function hasQueue(grant: GrantSpec, queue: string): boolean {
-  return (
-    grant.queues?.some((pattern) =>
-      pattern.endsWith("*") ? queue.startsWith(pattern.slice(0, -1)) : pattern === queue,
-    ) ?? true
-  );
+  return grant.queues?.some((pattern) => matchesQueue(pattern, queue)) ?? true;
 }
 
 /** Whether the user has a role in each of these queues. Without queues: in any queue. */

@@ -13,7 +13,6 @@ import { VIEW_KEYS, helpShown } from "./keys";
 import { Menu } from "./menu";
 import { Search } from "./search/box";
 import { IconButton } from "./parts/icon_button";
-import { Badge } from "./parts/widgets";
 import { Confirmation, Dialog, NoticeBar } from "./parts/dialogs";
 import { AccountButton, AccountDialog } from "./parts/account";
 import { mayOpen } from "./rights";
@@ -21,7 +20,7 @@ import { hrefOf, where, type Where } from "./router";
 import { keysOn, nextTheme, switchKeys, theme } from "./theme";
 import { Alerts } from "./views/alerts";
 import { Audit } from "./views/audit";
-import { ClusterView, statusTone } from "./views/cluster";
+import { ClusterView, StatusBadge } from "./views/cluster";
 import { Failovers } from "./views/failovers";
 import { Failures } from "./views/failures";
 import { Home } from "./views/home";
@@ -182,7 +181,7 @@ function Top() {
         </svg>
         <span>{now?.name ?? "relais"}</span>
       </a>
-      {now && now.status !== "running" && <Badge word={now.status} tone={statusTone(now.status)} />}
+      {now && (now.status !== "running" || now.paused) && <StatusBadge of={now} />}
       <Search />
       <span class="grow" />
       <Connection />

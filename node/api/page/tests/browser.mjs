@@ -13,6 +13,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { chromium } from "playwright-core";
 import { walk } from "./walk.mjs";
 import { alerts } from "./alerts.mjs";
+import { changes } from "./changes.mjs";
 import { cursors } from "./cursors.mjs";
 import { firstSetup } from "./first_setup.mjs";
 import { history } from "./history.mjs";
@@ -21,6 +22,7 @@ import { list } from "./list.mjs";
 import { live } from "./live.mjs";
 import { longLog } from "./long_log.mjs";
 import { manage } from "./manage.mjs";
+import { nodeLoss } from "./node_loss.mjs";
 import { onCall } from "./on_call.mjs";
 import { schedules } from "./schedules.mjs";
 import { services } from "./services.mjs";
@@ -113,6 +115,8 @@ const parts = {
   first_setup: firstSetup,
   long_log: longLog,
   tour,
+  changes,
+  node_loss: nodeLoss,
 };
 // `RELAIS_PAGE_PART` is for whoever works on one part.
 const wanted = [process.env.RELAIS_PAGE_PART ?? given.part];

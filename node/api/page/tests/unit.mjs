@@ -404,14 +404,13 @@ const tests = {
   },
 
   async texts() {
-    const { bytes, count, durationMs, relative, progressShare, span } = await server.ssrLoadModule("/src/format.ts");
+    const { bytes, count, relative, progressShare, span } = await server.ssrLoadModule("/src/format.ts");
     assert.deepEqual(
       [span(5), span(1_500), span(61_000), span(7_260_000), span(null)],
       ["5 ms", "1.5 s", "1 min 1 s", "2 h 1 min", "–"],
     );
     assert.deepEqual([bytes(512), bytes(1536), bytes(20 << 20)], ["512 B", "1.5 KiB", "20.0 MiB"]);
     assert.equal(count(1234567), "1,234,567");
-    assert.deepEqual([durationMs("1h30m"), durationMs("90"), durationMs("1.5h")], [5_400_000, null, null]);
     assert.equal(relative("2026-01-01T00:00:10Z", Date.parse("2026-01-01T00:00:00Z")), "in 10 s");
     assert.deepEqual(["50 %", "frame 3 of 4", "1/8", "120%", "half done", "0 of 0"].map(progressShare), [
       0.5,

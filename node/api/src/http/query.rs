@@ -94,6 +94,16 @@ impl Query {
         UnixMs::parse_rfc3339(text).map(Some).map_err(|why| wrong(format!("`{name}`: {why}")))
     }
 
+    /// A point in time, or an age such as `24h`.
+    pub(crate) fn time_or_age(&self, name: &str, now: UnixMs) -> Result<Option<UnixMs>, Problem> {
+        // A bare number is probably a Unix timestamp, which would be misread as an age in seconds.
+        let with_unit = self.one(name)?.filter(|text| text.ends_with(char::is_alphabetic));
+        match with_unit.and_then(|text| parse_duration_ms(text).ok()) {
+            Some(age_ms) => Ok(Some(UnixMs(now.0.saturating_sub(age_ms)))),
+            None => self.time(name),
+        }
+    }
+
     /// The parameter `wait`: how long to wait for the end of a job or group.
     pub(crate) fn wait(&self) -> Result<Option<Duration>, Problem> {
         let Some(text) = self.one("wait")? else { return Ok(None) };

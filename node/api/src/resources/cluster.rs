@@ -38,6 +38,8 @@ pub(crate) struct ClusterView {
     /// Whether several nodes are online and all of them run on the same machine. If so, `high_availability` covers the loss of a
     /// node, but not of the machine.
     on_one_machine: bool,
+    /// Whether the whole cluster is paused, so that no job starts.
+    paused: bool,
     survives: String,
     succession: Vec<Successor>,
 }
@@ -73,6 +75,7 @@ pub(crate) fn show(api: &Api, request: &Request) -> HandlerResult {
     let warnings = [status.warnings, api.warnings()].concat();
     let names = NodeNames::of(&api.backend.ledger());
     let upgrade = upgrade::UpgradeView::of(&api.backend.ledger());
+    let paused = api.backend.ledger().settings().paused;
     Response::json(&ClusterView {
         id: status.id,
         name: status.name,
@@ -92,6 +95,7 @@ pub(crate) fn show(api: &Api, request: &Request) -> HandlerResult {
         nodes: NodeCount { online: status.online, registered: status.registered },
         high_availability: status.high_availability,
         on_one_machine: status.on_one_machine,
+        paused,
         survives: status.survives,
         succession: status.succession.into_iter().map(|(name, why)| Successor { name, why }).collect(),
     })

@@ -102,7 +102,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let mut before = query.one("cursor")?.map(read_cursor).transpose()?;
     let freshness = read::refresh(api, query.is_local_read()?).await;
     let names = NodeNames::of(&api.backend.ledger());
-    let filter = filter(request, &api.backend.ledger(), &names)?;
+    let filter = filter(api, request, &api.backend.ledger(), &names)?;
     let mut jobs: Vec<Job> = Vec::new();
 
     let mut reservation = None;
@@ -172,10 +172,12 @@ fn read_cursor(text: &str) -> Result<JobId, Problem> {
     })
 }
 
-pub(crate) fn filter(request: &Request, ledger: &Ledger, names: &NodeNames) -> Result<JobFilter, Problem> {
+pub(crate) fn filter(api: &Api, request: &Request, ledger: &Ledger, names: &NodeNames) -> Result<JobFilter, Problem> {
     let wrong = |detail: String| Problem::new(ProblemKind::InvalidRequest, detail);
     let query = &request.query;
-    let (since, until, queues) = (query.time("since")?, query.time("until")?, request.caller.details.queues.clone());
+    let now = api.backend.now();
+    let (since, until) = (query.time_or_age("since", now)?, query.time_or_age("until", now)?);
+    let queues = request.caller.details.queues.clone();
     let mut filter = JobFilter { since, until, queues, ..JobFilter::default() };
     for state in query.all("state").flat_map(|states| states.split(',')) {
         let known = StateName::parse(&state.trim().to_ascii_lowercase()).ok_or_else(|| {
@@ -275,7 +277,7 @@ pub(crate) async fn count(api: &Api, request: &Request) -> HandlerResult {
     };
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let names = NodeNames::of(&api.backend.ledger());
-    let filter = filter(request, &api.backend.ledger(), &names)?;
+    let filter = filter(api, request, &api.backend.ledger(), &names)?;
     let groups = if FILTER_PARAMETERS.iter().any(|name| request.query.all(name).next().is_some()) {
         count_matching(api, &filter, by_queue).await?
     } else {

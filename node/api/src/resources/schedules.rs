@@ -130,6 +130,10 @@ pub(crate) async fn trigger(api: &Api, request: &Request, name: &str) -> Handler
     if let Some(time) = json::read_optional::<TriggerBody>(&request.body)?.time {
         fields.set(field::Time(UnixMs::parse_rfc3339(&time).map_err(|why| Problem::invalid_field("/time", why))?));
     }
+    if let Some(key) = request.key.clone() {
+        let hash = relais_spec::job::hash(format!("{name} {:?}", fields.time()).as_bytes());
+        fields.set(field::Key((key, u64::from_le_bytes(hash.0.first_chunk().copied().unwrap_or_default()))));
+    }
     let (name, job, by) = (parse_name(api, name)?, api.backend.new_job_id(), request.caller.name.clone());
     let (outcome, index) = commit(api, Record::ScheduleTriggered { name, job, by, fields }).await?;
     if let Outcome::Grouped { id, count, .. } = outcome {
@@ -137,7 +141,7 @@ pub(crate) async fn trigger(api: &Api, request: &Request, name: &str) -> Handler
         return groups::submitted(api, id, count, false, Vec::new());
     }
     let id = if let Outcome::Submitted { id, .. } = outcome { id } else { job };
-    // Another id is that of the job which holds the unique key.
+    // Another id belongs to the job that holds the unique key or the idempotency key.
     let status = if id == job { StatusCode::CREATED } else { StatusCode::OK };
     Ok(job_response(api, id, index, status).await?.with_header(LOCATION, &format!("/v1/jobs/{id}")))
 }

@@ -19,13 +19,16 @@ use crate::routes::operation::{Content, Operation, operation};
 use crate::routes::parameter::{
     ALL, ATOMIC, ATTEMPT, CONSISTENCY, CURSOR, DRY_RUN, FAILURE, FIELDS, FILTER, FOLLOW_LOGS, FORMAT, GROUP_BY,
     IDEMPOTENCY_KEY, LAST_EVENT_ID, LIMIT, LOG_SEARCH, OFFSET, ONLY_CHECK, PREFER, STREAM, TAIL, TIMESTAMPS,
-    TRACEPARENT, TRACESTATE, WAIT,
+    TRACEPARENT, TRACESTATE, WAIT, WITH_IDS,
 };
 use crate::schema;
 use crate::type_schema::schema_of;
 use futures::FutureExt;
 use relais_protocol::jobs::role::rules::BulkAction;
 use relais_spec::job::RawSpec;
+
+/// Enough for about 400,000 job ids.
+const ID_LIST_BYTES_MAX: usize = 16 << 20;
 
 pub(crate) fn operations() -> Vec<Operation> {
     [submits(), lists(), changes(), reads(), groups()].into_iter().flatten().collect()
@@ -152,16 +155,18 @@ fn changes() -> Vec<Operation> {
             })
             .idempotent()
             .query(&FILTER)
-            .query(&[DRY_RUN, ALL])
-            .optional_request_body(schema_of::<CancelBody>())
+            .query(&[DRY_RUN, WITH_IDS, ALL])
+            .body_bytes_max(ID_LIST_BYTES_MAX)
+            .optional_request_body(schema_of::<bulk::CancelManyBody>())
             .response(200, tally(), "The number of cancelled jobs."),
         operation("POST", "/v1/jobs:retry", "retryJobs", "Retry all jobs that match a filter")
             .served(Permission::Operate, QueueAccess::Filtered, |api, request| {
                 bulk::change(api, request, BulkAction::Retry).boxed()
             })
             .query(&FILTER)
-            .query(&[FAILURE, DRY_RUN, ALL])
-            .optional_request_body(schema_of::<RetryBody>())
+            .query(&[FAILURE, DRY_RUN, WITH_IDS, ALL])
+            .body_bytes_max(ID_LIST_BYTES_MAX)
+            .optional_request_body(schema_of::<bulk::RetryManyBody>())
             .response(200, tally(), "The number of retried jobs."),
         operation("POST", "/v1/jobs:delete", "deleteJobs", "Delete all finished jobs that match a filter")
             .served(Permission::Submit, QueueAccess::Filtered, |api, request| {

@@ -75,8 +75,16 @@ pub(crate) const FILTER: [Parameter; 15] = [
         any_text,
     ),
     parameter("node", "Jobs whose latest attempt was assigned to this node.", any_text),
-    parameter("since", "Jobs that were created at this time or later.", time),
-    parameter("until", "Jobs that were created before this time.", time),
+    parameter(
+        "since",
+        "Jobs that were created at this time or later. An age such as `24h` counts back from now.",
+        any_text,
+    ),
+    parameter(
+        "until",
+        "Jobs that were created before this time, or that are older than an age such as `7d`.",
+        any_text,
+    ),
     parameter("group", "Jobs in this group.", || named("Id")),
     parameter("schedule", "Jobs created by the schedule with this name.", || named("QueueName")),
     parameter("task", "Tasks with exactly this name.", any_text),
@@ -142,6 +150,7 @@ pub(crate) const GROUP_BY: Parameter = parameter(
     || json!({"type": "string", "enum": ["state", "queue"], "default": "state"}),
 );
 pub(crate) const DRY_RUN: Parameter = parameter("dry_run", "Count the matching jobs, but change nothing.", switch);
+pub(crate) const WITH_IDS: Parameter = parameter("with_ids", "List the matching jobs in `ids`.", switch);
 pub(crate) const ONLY_CHECK: Parameter =
     parameter("dry_run", "Validate the request without submitting anything.", switch);
 pub(crate) const RUN_FILTER: [Parameter; 7] = [

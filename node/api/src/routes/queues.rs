@@ -18,7 +18,7 @@ use crate::resources::schedules::{TriggerBody, edit};
 use crate::resources::workers::{self, WorkerPage};
 use crate::routes::operation::{Content, Operation, operation};
 use crate::routes::parameter::{
-    CONSISTENCY, LEASE_KEY, NEEDS_ATTENTION, QUEUE_LIMIT, QUEUE_NAME, SCHEDULE_CURSOR, SCHEDULE_LIMIT,
+    CONSISTENCY, IDEMPOTENCY_KEY, LEASE_KEY, NEEDS_ATTENTION, QUEUE_LIMIT, QUEUE_NAME, SCHEDULE_CURSOR, SCHEDULE_LIMIT,
 };
 use crate::schema::ScheduleChanges;
 use crate::type_schema::{TypeSchema, schema_of};
@@ -164,11 +164,18 @@ fn schedules() -> Vec<Operation> {
             .served(Permission::Operate, QueueAccess::Schedule, |api, request| {
                 schedules::trigger(api, request, &request.object).boxed()
             })
+            .header(&[IDEMPOTENCY_KEY])
             .optional_request_body(schema_of::<TriggerBody>())
             .response(
                 201,
                 Content::AnyOf(vec![schema_of::<JobView<'_>>(), schema_of::<JobSummary>(), schema_of::<GroupSubmitted>()]),
                 "The job or group.",
+            )
+            .response_headers(&["Location"])
+            .response(
+                200,
+                Content::AnyOf(vec![schema_of::<JobView<'_>>(), schema_of::<JobSummary>(), schema_of::<GroupSubmitted>()]),
+                "An earlier job has this idempotency key or unique key.",
             )
             .response_headers(&["Location"])
             .problems(&[409, 422]),

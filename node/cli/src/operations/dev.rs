@@ -22,7 +22,7 @@ use crate::shared::output::table::Table;
 use crate::shared::output::{Format, Printer};
 use crate::shared::signals::StopSignals;
 use demo::Demo;
-use plan::Plan;
+use plan::{NodePlan, Plan};
 use startup::StartedCluster;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -113,12 +113,17 @@ async fn run_cluster(
     supervisor.start_first()?;
     let needs_token = supervisor.plan().joining_nodes() > 0;
     let mut join_token = Some(Box::pin(startup::join_token(options.clone(), needs_token)));
+    let mut members = Vec::new();
     let mut complete = None;
     let mut filling = None;
     loop {
         tokio::select! {
             () = signals.recv() => return Ok(()),
             status = supervisor.next() => match status? {
+                Status::Running if complete.is_some() && supervisor.members() != members => {
+                    members = supervisor.members();
+                    complete = Some(Box::pin(startup::until_complete(options.clone(), members.clone())));
+                }
                 Status::Running => {}
                 Status::AllEnded => {
                     return Err(Failure::Local("all nodes exited; see their output above for the reason".to_owned()));
@@ -127,13 +132,13 @@ async fn run_cluster(
             token = async { join_token.as_mut().expect("guarded").await }, if join_token.is_some() => {
                 join_token = None;
                 supervisor.start_joining(token?)?;
-                let count = supervisor.plan().nodes.len();
-                complete = Some(Box::pin(startup::until_complete(options.clone(), count)));
+                members = supervisor.members();
+                complete = Some(Box::pin(startup::until_complete(options.clone(), members.clone())));
             }
             cluster = async { complete.as_mut().expect("guarded").await }, if complete.is_some() => {
                 complete = None;
                 supervisor.startup_finished();
-                print_cluster(printer, supervisor.plan(), &cluster?)?;
+                print_cluster(printer, &members, &cluster?)?;
                 filling = demo.take().map(|demo| Box::pin(demo.fill()));
             }
             filled = async { filling.as_mut().expect("guarded").await }, if filling.is_some() => {
@@ -147,18 +152,18 @@ async fn run_cluster(
     }
 }
 
-fn print_cluster(printer: Printer, plan: &Plan, cluster: &StartedCluster) -> Result<(), Failure> {
+fn print_cluster(printer: Printer, members: &[NodePlan], cluster: &StartedCluster) -> Result<(), Failure> {
     printer.line(&cluster.summary)?;
     let mut table = Table::new(printer, &["NAME", "ROLE", "PID", "URL"]);
-    for node in &plan.nodes {
+    for node in members {
         let row = cluster.nodes.iter().find(|row| row.name == node.name);
         let role = row.map_or("-", |row| row.role.as_str());
         let pid = row.map(|row| row.pid).map_or_else(|| "-".to_owned(), |pid| pid.to_string());
         table.row([node.name.as_str(), role, &pid, &format!("http://{}", node.http)]);
     }
     table.print()?;
-    let first = plan.nodes.first().expect("a plan has a node").http;
-    let addresses: Vec<String> = plan.nodes.iter().map(|node| node.http.to_string()).collect();
+    let first = members.first().expect("the cluster has a node").http;
+    let addresses: Vec<String> = members.iter().map(|node| node.http.to_string()).collect();
     printer.line(&format!(
         "\nOpen http://{first} in a browser, or try this in another terminal:\n  export RELAIS_ADDR={}\n  \
          relais submit --follow -- echo hello\nCtrl-C stops all nodes.",

@@ -191,8 +191,15 @@ async function failed(response: Response): Promise<RequestError> {
   } catch {
     // The error may come from a proxy, which sends no problem document.
   }
-  const message = problem?.detail ?? `the node responded with ${response.status} ${response.statusText}`;
+  const ofFields = problem?.errors?.map(fieldErrorText).join("; ");
+  const message = (ofFields || problem?.detail) ?? `the node responded with ${response.status} ${response.statusText}`;
   return new RequestError(message, response.status, problem);
+}
+
+/** Names the field in words instead of as a JSON pointer. */
+export function fieldErrorText({ pointer, detail }: { pointer: string; detail: string }): string {
+  const field = pointer.split("/").filter(Boolean).join(" › ").replaceAll("~1", "/").replaceAll("~0", "~");
+  return field === "" ? detail : `${field}: ${detail}`;
 }
 
 /** The message for any thrown value. */

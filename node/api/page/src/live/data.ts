@@ -37,6 +37,7 @@ export const round = signal(0);
 
 interface Part {
   read: () => Promise<void>;
+  isNeeded: () => boolean;
   /** Beginnings of the names of events that change it. */
   events: string[];
   debounceMs: number;
@@ -46,7 +47,7 @@ interface Part {
 }
 
 function part(read: () => Promise<void>, events: string[], debounceMs = DEBOUNCE_MS): Part {
-  return { read, events, debounceMs, timer: null, busy: false, again: false };
+  return { read, isNeeded: () => true, events, debounceMs, timer: null, busy: false, again: false };
 }
 
 function get<T>(path: string): Promise<T> {
@@ -63,7 +64,6 @@ export function readQueues(name = ""): Promise<QueuePage> {
 }
 
 async function takeQueues(): Promise<void> {
-  if (!QUEUE_VIEWS.has(where.peek().view)) return;
   const page = await readQueues();
   queues.value = page.queues;
   queueCount.value = page.total ?? page.queues.length;
@@ -75,7 +75,7 @@ const parts: Part[] = [
     async () => takeNodes((await get<{ nodes: NodeRow[] }>("v1/nodes?consistency=local")).nodes),
     ["cluster.", "node.", "reset"],
   ),
-  part(takeQueues, ["job.", "reset"], QUEUES_CALM_MS),
+  { ...part(takeQueues, ["job.", "reset"], QUEUES_CALM_MS), isNeeded: () => QUEUE_VIEWS.has(where.peek().view) },
   part(
     async () => void (counts.value = await get<JobCounts>("v1/jobs:count?group_by=state&consistency=local")),
     ["job.", "reset"],
@@ -107,6 +107,8 @@ function takeNodes(rows: NodeRow[]): void {
 }
 
 async function fetchPart(one: Part): Promise<void> {
+  // Without a request, nothing is known about the node, so this mustn't count as a response.
+  if (!one.isNeeded()) return;
   if (one.busy) {
     one.again = true;
     return;

@@ -6,7 +6,7 @@ import { RequestError, send, errorText } from "../api/client";
 import { follow } from "../api/stream";
 import type { LogGap, LogOutput } from "../api/types";
 import { bytes } from "../format";
-import { LEVEL_CHARS, type Level, LINE_CHARS_MAX, levelOf } from "./log_text";
+import { LEVEL_CHARS, type Level, LINE_CHARS_MAX, levelOf, styleAfter } from "./log_text";
 
 export type LogStream = "merged" | "stdout" | "stderr";
 export type LogState = "following" | "paused" | "ended" | "broken";
@@ -14,6 +14,8 @@ export type LogState = "following" | "paused" | "ended" | "broken";
 export interface LogLine {
   stream: "stdout" | "stderr" | "note";
   text: string;
+  /** The escape sequences that earlier lines of the stream left in effect. */
+  style?: string;
   level: Level | null;
   attempt: number;
   /** Its number within the attempt. Notes have none. */
@@ -50,7 +52,9 @@ export class JobLog {
   private readonly decoders = { stdout: new TextDecoder(), stderr: new TextDecoder() };
   private reason = "";
   private open: Record<"stdout" | "stderr", LogLine | null> = { stdout: null, stderr: null };
-  private attemptShown = 0;
+  private styles = { stdout: "", stderr: "" };
+  /** The last attempt that had output. */
+  attemptShown = 0;
   private linesOfAttempt = 0;
   private last: string | null = null;
   private stop: AbortController | null = null;
@@ -157,6 +161,7 @@ export class JobLog {
       this.attemptShown = event.attempt;
       this.linesOfAttempt = 0;
       this.open = { stdout: null, stderr: null };
+      this.styles = { stdout: "", stderr: "" };
     }
     const pieces = textOf(event, this.decoders[event.stream]).split("\n");
     pieces.forEach((piece, place) => {
@@ -171,9 +176,12 @@ export class JobLog {
         this.linesOfAttempt += 1;
         const { stream, attempt, time } = event;
         const number = this.linesOfAttempt;
-        this.open[stream] = this.push({ stream, attempt, time, number, text: piece, level: levelOf(piece) });
+        const style = this.styles[stream];
+        this.open[stream] = this.push({ stream, attempt, time, number, style, text: piece, level: levelOf(piece) });
       }
-      if (ends) this.open[event.stream] = null;
+      if (!ends) return;
+      this.styles[event.stream] = styleAfter(this.styles[event.stream], this.open[event.stream]?.text ?? "");
+      this.open[event.stream] = null;
     });
     this.drawn();
   }

@@ -18,6 +18,9 @@ export const LEVEL_CHARS = 300;
 // oxlint-disable-next-line no-control-regex
 const ESCAPES = /\u001b(?:\[[0-?]*[ -/]*[@-~]|\][^\u0007\u001b]*(?:\u0007|\u001b\\)|[@-Z\\-_])/g;
 const SETS_STYLE = /^.\[[\d;]*m$/;
+const RESETS_STYLE = /^.\[0*m$/;
+/** Limits the inherited sequences of a program that never resets its style. */
+const STYLES_MAX = 8;
 const COLOUR = /^ansi-(?:bright-)?(red|green|yellow|blue|magenta|cyan)$/;
 
 const LEVELS: Record<string, Level> = {
@@ -56,16 +59,42 @@ export function shown(text: string): string {
 }
 
 /** The same, with its colours. Black, white and backgrounds are ignored, since they could hide text in one of the themes. */
-export function piecesOf(text: string): Piece[] {
+export function piecesOf(line: string, inherited = ""): Piece[] {
+  const text = inherited + line;
   if (!text.includes("\u001b") || text.length > LINE_CHARS_MAX || /\r./.test(text))
     return [{ text: shown(text), classes: "" }];
 
   const styled = lastVersion(text.replace(ESCAPES, (escape) => (SETS_STYLE.test(escape) ? escape : "")));
-  return Anser.ansiToJson(styled, { use_classes: true, remove_empty: true }).map(({ content, fg, decorations }) => {
-    const colour = COLOUR.exec(fg ?? "")?.[1];
-    const classes = [colour && `ansi-${colour}`, decorations.includes("bold") && "ansi-bold"];
-    return { text: content, classes: classes.filter(Boolean).join(" ") };
-  });
+  return Anser.ansiToJson(styled, { use_classes: true, remove_empty: true }).map(
+    ({ content, fg, fg_truecolor, decorations }) => {
+      const colour = COLOUR.exec(fg ?? "")?.[1] ?? nearestColour(fg, fg_truecolor);
+      const classes = [colour && `ansi-${colour}`, decorations.includes("bold") && "ansi-bold"];
+      return { text: content, classes: classes.filter(Boolean).join(" ") };
+    },
+  );
+}
+
+/** Maps one of the 256 colours, or a true colour, to the nearest colour of the theme. Greys stay plain. */
+function nearestColour(name: string | null, trueColour: string | null): string | undefined {
+  const cube = Number(/^ansi-palette-(\d+)$/.exec(name ?? "")?.[1]) - 16;
+  const inCube = cube >= 0 && cube < 216 ? [Math.floor(cube / 36), Math.floor(cube / 6) % 6, cube % 6] : [];
+  const channels = name === "ansi-truecolor" ? (trueColour ?? "").split(",").map(Number) : inCube;
+
+  const middle = (Math.max(...channels) + Math.min(...channels)) / 2;
+  const index = channels.reduce((sum, channel, at) => sum + (channel > middle ? 1 << at : 0), 0);
+  return [undefined, "red", "green", "yellow", "blue", "magenta", "cyan"][index];
+}
+
+/** Returns the escape sequences that are still in effect after a line, which the next line inherits. */
+export function styleAfter(inherited: string, line: string): string {
+  if (!line.includes("\u001b")) return inherited;
+
+  const styles = (inherited + line).match(ESCAPES)?.filter((escape) => SETS_STYLE.test(escape)) ?? [];
+  const lastReset = styles.findLastIndex((escape) => RESETS_STYLE.test(escape));
+  return styles
+    .slice(lastReset + 1)
+    .slice(-STYLES_MAX)
+    .join("");
 }
 
 /** The first level that a line names decides, so `INFO retrying after ERROR` is no error. */

@@ -77,7 +77,14 @@ function isRedirectedTooOften(now: number): boolean {
 
 /** Checks four times a second whether to redirect. */
 export function startRedirects(): void {
+  // Leaving would discard what the user has typed, so an edited form stays until it is closed.
+  let editedForm: Element | null = null;
+  document.addEventListener("input", ({ target }) => {
+    editedForm = (target as Element).closest("dialog, form.submit") ?? editedForm;
+  });
+
   setInterval(() => {
+    if (editedForm?.isConnected) return;
     const since = silentSince.peek();
     if (since === null || link.peek() !== "lost" || redirectingTo.peek() !== null || document.hidden) return;
     if (Date.now() - since < REDIRECT_AFTER_MS || lastReports.peek().size === 0) return;

@@ -43,21 +43,32 @@ export function useResource<T>(
     const stop = new AbortController();
     let timer: ReturnType<typeof setTimeout> | undefined;
     let awaitedUntil = 0;
+    let started = 0;
+    let shown = 0;
     const read = async () => {
       timer = undefined;
       awaitedUntil = Date.now() + PATIENCE_MS;
+      const number = ++started;
+      // A slow response mustn't replace a newer one.
+      const isOutdated = () => stop.signal.aborted || number < shown;
       try {
-        value.value = await (own === undefined
+        const fresh = await (own === undefined
           ? requestJson<T>(path, { signal: stop.signal })
           : own(path, stop.signal));
+        if (isOutdated()) return;
+        value.value = fresh;
         error.value = null;
       } catch (thrown) {
-        if (!stop.signal.aborted) {
-          errorCode.value = thrown instanceof RequestError ? thrown.problem?.code : undefined;
-          error.value = errorText(thrown);
-        }
+        if (isOutdated()) return;
+        const failure = thrown instanceof RequestError ? thrown : null;
+        // After any other failure the last value stays, and so do the forms that were opened from it.
+        if (failure?.status === 404) value.value = null;
+        errorCode.value = failure?.problem?.code;
+        error.value = errorText(thrown);
+      } finally {
+        if (number === started) awaitedUntil = 0;
       }
-      awaitedUntil = 0;
+      shown = number;
     };
     const unsubscribe = listen(({ name }) => {
       if (events.some((start) => name.startsWith(start))) timer ??= setTimeout(read, debounceMs);

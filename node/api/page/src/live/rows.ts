@@ -1,16 +1,16 @@
-// The rows of the list of jobs, read in pages. A row keeps few fields, so that 100,000 of them fit in memory. Events
-// update rows in place. At the top, the list is read again after a change. Further down no row moves,
+// The rows of the list of jobs, read in pages. A row keeps few fields, so that 100,000 of them fit in memory. An event
+// replaces its row. At the top, the list is read again after a change. Further down no row moves,
 // and a notice says that there are new jobs.
 
 import { signal } from "@preact/signals";
 import { requestJson, errorText } from "../api/client";
 import { argumentsOf } from "../api/job";
-import type { Job, JobPage, JobState } from "../api/types";
+import { ENDED, type Job, type JobPage, type JobState } from "../api/types";
 import { type CopyPayload, endText } from "../copy_job";
 import type { ClusterEvent } from "./connection";
 
 /** What is kept of a job. */
-export interface Row {
+export type Row = Readonly<{
   id: string;
   name: string;
   kind: string;
@@ -33,7 +33,7 @@ export interface Row {
   isArray: boolean;
   /** The Relais command that made the job for a test of its own. */
   test: "drill" | "benchmark" | null;
-}
+}>;
 
 const PAGE = 250;
 /** Rows left below the screen when the next page is asked for. */
@@ -43,8 +43,8 @@ const DEBOUNCE_MS = 700;
 const SCROLLED_PX = 300;
 
 export class JobRows {
-  readonly rows: Row[] = [];
-  private readonly byId = new Map<string, Row>();
+  rows: readonly Row[] = [];
+  private readonly positions = new Map<string, number>();
   private cursor: string | null = null;
   private loading: AbortController | null = null;
   private timer: ReturnType<typeof setTimeout> | undefined;
@@ -92,8 +92,8 @@ export class JobRows {
         goesOn = true;
         return;
       }
-      this.rows.length = 0;
-      this.byId.clear();
+      this.rows = [];
+      this.positions.clear();
       this.pages = 0;
       this.news.value = false;
       for (const page of pages) this.take(page);
@@ -153,13 +153,15 @@ export class JobRows {
   }
 
   private take(page: JobPage): void {
+    const added: Row[] = [];
     for (const job of page.jobs) {
       const array = this.arrayOf(job);
       const row = array === null ? slim(job) : { ...slim(job), id: array, index: null, isArray: true };
-      if (this.byId.has(row.id)) continue;
-      this.byId.set(row.id, row);
-      this.rows.push(row);
+      if (this.positions.has(row.id)) continue;
+      this.positions.set(row.id, this.rows.length + added.length);
+      added.push(row);
     }
+    this.rows = this.rows.concat(added);
     this.pages += 1;
     this.cursor = this.cursorAfter(page);
     this.complete.value = page.next_cursor === null;
@@ -186,9 +188,13 @@ export class JobRows {
 
   happened({ name, data }: ClusterEvent): void {
     if (name !== "reset" && !name.startsWith("job.")) return;
-    const row = data.job === undefined ? undefined : this.byId.get(data.job);
-    if (row !== undefined && change(row, name, data.state as JobState | undefined, data.node, data.at))
+    const position = this.positions.get(data.job ?? "") ?? -1;
+    const row = this.rows[position];
+    const updated = row && afterEvent(row, { name, data });
+    if (updated) {
+      this.rows = this.rows.with(position, updated);
       this.soonDrawn();
+    }
     if (row === undefined || name === "job.forgotten" || this.atTop) this.soonRead();
   }
 
@@ -272,24 +278,10 @@ export function described(job: Pick<Job, "kind" | "payload">): string {
   return job.kind;
 }
 
-function change(
-  row: Row,
-  name: string,
-  state: JobState | undefined,
-  node: string | undefined,
-  at: string | undefined,
-): boolean {
-  if (state !== undefined) {
-    row.state = state;
-    row.finished = name === "job.queued" || name === "job.running" || at === undefined ? null : at;
-    if (state === "queued" || state === "running" || state === "retrying") row.finished = null;
-    return true;
-  }
-  if (name === "job.attempt_started") {
-    row.attempt += 1;
-    row.started = at ?? row.started;
-    row.node = node ?? row.node;
-    return true;
-  }
-  return false;
+/** Returns the row as it is after an event, or `null` if the event doesn't affect it. */
+function afterEvent(row: Row, { name, data }: ClusterEvent): Row | null {
+  const state = data.state as JobState | undefined;
+  if (state !== undefined) return { ...row, state, finished: ENDED.has(state) ? (data.at ?? null) : null };
+  if (name !== "job.attempt_started") return null;
+  return { ...row, attempt: row.attempt + 1, started: data.at ?? row.started, node: data.node ?? row.node };
 }

@@ -17,7 +17,7 @@ export function AccountButton() {
   const unnamed = link.value === "denied" ? "Sign in" : "Token";
   return (
     <button type="button" class="quiet" id="account" onClick={open}>
-      {me.value?.is_person ? me.value.name : unnamed}
+      {me.value?.name ?? unnamed}
     </button>
   );
 }
@@ -65,7 +65,7 @@ function SignIn({ said }: { said: string }) {
     );
   }, []);
 
-  const use = (value: string | null) => {
+  const use = (value: string) => {
     setToken(value);
     text.value = "";
     connect();
@@ -73,7 +73,16 @@ function SignIn({ said }: { said: string }) {
   };
   const submit = (event: Event) => {
     event.preventDefault();
-    if (text.value.trim() !== "") use(text.value.trim());
+    const typed = text.value.trim();
+    // The browser couldn't send such a header, which would look like a node that is down.
+    if (/[^ -~]/.test(typed))
+      tokenPrompt.value = "This token contains an invalid character, such as a curly quote. Copy it again.";
+    else if (typed !== "") use(typed);
+  };
+  const forget = () => {
+    setToken(null);
+    // Only a reload reliably removes all the data that the token could see.
+    location.reload();
   };
 
   return (
@@ -81,6 +90,11 @@ function SignIn({ said }: { said: string }) {
       <p role="status">
         <Prose text={said} />
       </p>
+      {me.value?.name && (
+        <p id="identity">
+          You're using the token <b>{me.value.name}</b>: {describeGrants(me.value.grants)}.
+        </p>
+      )}
       {hasSignOn.value && (
         <p class="sign-in">
           <button type="button" class="primary" onClick={() => beginLogin().catch(showFailure)}>
@@ -107,7 +121,7 @@ function SignIn({ said }: { said: string }) {
         )}
         <div class="buttons">
           {token.value !== null && (
-            <button type="button" onClick={() => use(null)}>
+            <button type="button" onClick={forget}>
               Forget token
             </button>
           )}

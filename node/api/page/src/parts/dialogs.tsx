@@ -21,6 +21,8 @@ export function Dialog({
     const before = document.activeElement;
     const own = ref.current;
     own?.showModal();
+    // Enter confirms a question that has no fields, unless the action is destructive.
+    if (!own?.querySelector("input, textarea, select")) own?.querySelector<HTMLElement>("button.primary")?.focus();
     return () => {
       // A key may have moved the focus meanwhile.
       const at = document.activeElement;
@@ -83,6 +85,11 @@ export async function done(act: () => Promise<string | null>): Promise<void> {
   }
 }
 
+/** A click handler for a button that toggles. The second click of a double click would undo the first. */
+export function onSingleClick(act: () => unknown): (event: MouseEvent) => void {
+  return (event) => void (event.detail < 2 && act());
+}
+
 export function Confirmation() {
   const asked = question.value;
   const [busy, setBusy] = useState(false);
@@ -93,7 +100,8 @@ export function Confirmation() {
     setFailed(null);
     setBusy(false);
   };
-  const act = async () => {
+  const act = async (event: Event) => {
+    event.preventDefault();
     setBusy(true);
     setFailed(null);
     try {
@@ -107,21 +115,23 @@ export function Confirmation() {
   };
   return (
     <Dialog title={asked.title} onClose={close}>
-      <div class="dialog-body">{asked.body}</div>
-      {failed && (
-        <p class="field-error" role="alert">
-          <Prose text={failed} />
-        </p>
-      )}
-      <div class="buttons">
-        <button type="button" onClick={close} disabled={busy}>
-          {" "}
-          {asked.verb.startsWith("Cancel") ? "Go back" : "Cancel"}{" "}
-        </button>
-        <button type="button" class={asked.danger ? "danger" : "primary"} onClick={act} disabled={busy}>
-          {asked.verb}
-        </button>
-      </div>
+      <form class="confirmation" onSubmit={act}>
+        <div class="dialog-body">{asked.body}</div>
+        {failed && (
+          <p class="field-error" role="alert">
+            <Prose text={failed} />
+          </p>
+        )}
+        <div class="buttons">
+          <button type="button" onClick={close} disabled={busy}>
+            {" "}
+            {asked.verb.startsWith("Cancel") ? "Go back" : "Cancel"}{" "}
+          </button>
+          <button class={asked.danger ? "danger" : "primary"} disabled={busy}>
+            {asked.verb}
+          </button>
+        </div>
+      </form>
     </Dialog>
   );
 }

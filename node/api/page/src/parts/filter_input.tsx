@@ -12,6 +12,12 @@ export function FilterInput({ field, ...attributes }: { field: string } & Compon
     if (input.current !== null) input.current.value = text;
   }, [text]);
   return (
-    <input {...attributes} ref={input} onChange={(event) => setInQuery(field, event.currentTarget.value.trim())} />
+    <input
+      {...attributes}
+      ref={input}
+      // Escape empties a search field without a change event.
+      onInput={(event) => event.currentTarget.value === "" && setInQuery(field, "")}
+      onChange={(event) => setInQuery(field, event.currentTarget.value.trim())}
+    />
   );
 }

@@ -11,11 +11,13 @@ interface Virtual {
   count: number;
   height: number;
   row: (place: number) => ComponentChildren;
+  /** Identifies a row, so that focus and clicks stay with it when rows are inserted above. */
+  keyOf: (place: number) => string | undefined;
   /** Called with the first and the last row on the screen. */
   onShown: (first: number, last: number) => void;
 }
 
-export function VirtualRows({ count, height, row, onShown }: Virtual) {
+export function VirtualRows({ count, height, row, keyOf, onShown }: Virtual) {
   const box = useRef<HTMLDivElement>(null);
   const first = useSignal(0);
   const last = useSignal(40);
@@ -58,7 +60,7 @@ export function VirtualRows({ count, height, row, onShown }: Virtual) {
         <div
           class="virtual-row"
           role="row"
-          key={place}
+          key={keyOf(place)}
           data-row={place}
           aria-rowindex={place + 2}
           style={{ transform: `translateY(${place * height}px)`, height: `${height}px` }}

@@ -5,13 +5,32 @@ import type { AuditEntry, AuditPage } from "../api/types";
 import { count, plural } from "../format";
 import { useResource } from "../live/resource";
 import { Ago, Badge, Empty, Loading, ErrorMessage, DataTable } from "../parts/widgets";
+import { Pager } from "./workflows/pager";
 
 const SHOWN = 100;
 const POLL_MS = 10_000;
 
 export function Audit() {
-  const action = useSignal("");
-  const path = `v1/audit?${new URLSearchParams({ limit: String(SHOWN), action: action.value, consistency: "local" })}`;
+  const filter = useSignal({ action: "", token: "" });
+  const cursors = useSignal<string[]>([]);
+  const parameters = Object.entries({ ...filter.value, cursor: cursors.value.at(-1) ?? "" }).filter(
+    ([, text]) => text !== "",
+  );
+  const path = `v1/audit?${new URLSearchParams([...parameters, ["limit", String(SHOWN)], ["consistency", "local"]])}`;
+  const field = (name: "action" | "token", label: string) => (
+    <label>
+      {label}
+      <input
+        id={`audit-${name}`}
+        type="search"
+        value={filter.value[name]}
+        onInput={(event) => {
+          filter.value = { ...filter.value, [name]: event.currentTarget.value.trim() };
+          cursors.value = [];
+        }}
+      />
+    </label>
+  );
   const { value, error, again } = useResource<AuditPage>(path, ["reset"], POLL_MS);
   if (value.value === null)
     return error.value === null ? <Loading what="changes" /> : <ErrorMessage what={error.value} onAgain={again} />;
@@ -20,25 +39,14 @@ export function Audit() {
     <>
       {error.value && <ErrorMessage what={error.value} onAgain={again} />}
       <div class="bar">
-        <label>
-          Action contains
-          <input
-            id="audit-action"
-            type="search"
-            value={action.value}
-            onInput={(event) => (action.value = event.currentTarget.value.trim())}
-          />
-        </label>
+        <span class="buttons">
+          {field("action", "Action contains")}
+          {field("token", "Person or token")}
+        </span>
         <p class="figure" role="status">
-          {more === null ? (
-            plural(entries.length, "entry", "entries")
-          ) : (
-            <>
-              Showing the newest {count(entries.length)} entries. To export them all, run{" "}
-              <code>relais audit -o csv</code>.
-            </>
-          )}
+          {plural(entries.length, "entry", "entries")}
         </p>
+        <Pager cursors={cursors} next={more} />
       </div>
       {entries.length === 0 ? (
         <Empty title="No changes" />
@@ -48,7 +56,7 @@ export function Audit() {
             <thead>
               <tr>
                 <th scope="col">Time</th>
-                <th scope="col">Token</th>
+                <th scope="col">Person or token</th>
                 <th scope="col">Address</th>
                 <th scope="col">Action</th>
                 <th scope="col">Target</th>

@@ -6,6 +6,7 @@ import { count, span } from "../format";
 import { hrefOf } from "../router";
 import { Badge, Empty, Loading, Panel, Prose, type Tone, ErrorMessage } from "../parts/widgets";
 import { Depth, DurationChart, RangeChoice, Throughput, useHistory } from "../parts/history";
+import type { Cluster } from "../api/types";
 
 const STATUS_TONE: Record<string, Tone> = {
   running: "ok",
@@ -14,8 +15,9 @@ const STATUS_TONE: Record<string, Tone> = {
   offline: "bad",
 };
 
-export function statusTone(status: string): Tone {
-  return STATUS_TONE[status] ?? "warn";
+export function StatusBadge({ of }: { of: Cluster }) {
+  const word = of.paused && of.status.startsWith("running") ? "paused" : of.status;
+  return <Badge word={word} tone={STATUS_TONE[word] ?? "warn"} />;
 }
 
 export function ClusterView() {
@@ -48,7 +50,7 @@ function Standing() {
         <div class="stat wide-stat">
           <dt>Status</dt>
           <dd>
-            <Badge word={now.status} tone={statusTone(now.status)} />
+            <StatusBadge of={now} />
             {now.reason && (
               <small>
                 <Prose text={now.reason} />

@@ -40,6 +40,23 @@ export function Failovers() {
   );
 }
 
+const CAUSES: Record<string, string> = {
+  start: "The cluster started.",
+  killed: "The dispatcher's process ended.",
+  silent: "The dispatcher stopped responding.",
+  handover: "The dispatcher handed its role over on purpose.",
+  resumed: "The dispatcher lost contact with a majority of the voters, and then regained it.",
+  takeover: "One node of a pair took over alone.",
+  recovered: "An operator recovered the cluster.",
+};
+
+function explanation({ cause, from, to }: Failover): string {
+  const isSameNode = from === to && (cause === "silent" || cause === "killed");
+  return isSameNode
+    ? `${to} was elected again, after a restart or after the cluster regained its majority.`
+    : (CAUSES[cause] ?? "");
+}
+
 function One({ one }: { one: Failover }) {
   const id = `failover-${one.generation}-${one.epoch}`;
   const lost = one.jobs.lost_attempts > 0 || one.jobs.duplicate > 0;
@@ -47,13 +64,14 @@ function One({ one }: { one: Failover }) {
     <section class="panel" aria-labelledby={id}>
       <header>
         <h2 id={id}>
-          Epoch {one.epoch}: {one.from === null ? one.to : `${one.from} → ${one.to}`}
+          Epoch {one.epoch}: {one.from === null || one.from === one.to ? one.to : `${one.from} → ${one.to}`}
         </h2>
         <p class="figure">
           <Badge word={one.cause} tone={one.cause === "start" || one.cause.includes("hand") ? "calm" : "warn"} />{" "}
           {moment(one.suspected_at)}, <Ago at={one.suspected_at} />
         </p>
       </header>
+      <p>{explanation(one)}</p>
       <p class="unavailable">
         <b>{count(one.unavailable_ms)} ms</b> without a dispatcher
       </p>
@@ -63,6 +81,7 @@ function One({ one }: { one: Failover }) {
         {count(one.jobs.kept)} kept running, {count(one.jobs.adopted)} adopted, {count(one.jobs.retried)} retried,{" "}
         {plural(one.jobs.lost_attempts, "attempt")} lost, {count(one.jobs.duplicate)} ran twice
       </p>
+      {one.jobs.adopted > 0 && <p class="note">An adopted job kept running, and the new dispatcher took it over.</p>}
       {one.fates.length > 0 && (
         <details>
           <summary>{plural(one.fates.length, "job")} affected</summary>

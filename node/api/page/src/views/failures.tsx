@@ -2,7 +2,7 @@
 
 import { useMemo } from "preact/hooks";
 import type { FailureGroup, FailurePage } from "../api/types";
-import { count, gist, plural, shortId } from "../format";
+import { count, plural, shortId } from "../format";
 import { useResource } from "../live/resource";
 import { Ago, Empty, ErrorMessage, Loading } from "../parts/widgets";
 import { may } from "../rights";
@@ -31,7 +31,7 @@ function Groups({ filter }: { filter: string }) {
   if (page === null) return <Loading what="failures" />;
 
   const retry = (group: FailureGroup) => {
-    const about = { words: `${group.name}, with errors such as: ${gist(group.error)}`, onChange: again };
+    const about = { words: `${group.name}, with errors such as: ${group.error_line ?? group.error}`, onChange: again };
     void bulk("retry", new URLSearchParams(`${filter}&failure=${group.id}`), about);
   };
   return (
@@ -69,7 +69,7 @@ function Group({ group, onRetry }: { group: FailureGroup; onRetry: () => void })
       <b class="failure-count">{count(group.count)}</b>
       <div>
         <h2>{group.name}</h2>
-        <p class="job-error">{gist(group.error)}</p>
+        <p class="job-error">{group.error_line ?? group.error}</p>
         <small>
           Queue {group.queue}
           {group.namespace && ` · namespace ${group.namespace}`} · last <Ago at={group.last_failed_at} />

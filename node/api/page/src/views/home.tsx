@@ -4,10 +4,10 @@ import type { SchedulePage, WorkflowPage } from "../api/types";
 import { count, plural } from "../format";
 import { cluster, dataError, nodes, refresh, slotsInUse } from "../live/data";
 import { useResource } from "../live/resource";
-import { Badge, Empty, ErrorMessage, Loading } from "../parts/widgets";
+import { Empty, ErrorMessage, Loading } from "../parts/widgets";
 import { mayEverywhere } from "../rights";
 import { hrefOf } from "../router";
-import { statusTone } from "./cluster";
+import { StatusBadge } from "./cluster";
 import { Broken } from "./home/broken";
 import { LastDay, Upcoming } from "./home/lists";
 import { WorkTimeline } from "./home/timeline";
@@ -68,7 +68,7 @@ function Health() {
   const slots = nodes.value && slotsInUse(nodes.value);
   return (
     <p class="health">
-      <Badge word={now.status} tone={statusTone(now.status)} />
+      <StatusBadge of={now} />
       <a href={hrefOf("cluster")}>
         {now.nodes.online} of {plural(now.nodes.registered, "node")} online
       </a>

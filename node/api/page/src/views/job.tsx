@@ -81,7 +81,9 @@ function useJob(id: string) {
         [job.value, why.value, story.value] = all;
         error.value = null;
       } catch (thrown) {
-        if (!stop.signal.aborted) error.value = thrown instanceof Error ? thrown : new Error(errorText(thrown));
+        if (stop.signal.aborted) return;
+        if (thrown instanceof RequestError && thrown.status === 404) job.value = null;
+        error.value = thrown instanceof Error ? thrown : new Error(errorText(thrown));
       }
     };
     const soon = (after: number) => {
@@ -142,7 +144,7 @@ export function JobView({ id }: { id: string }) {
       <section class="panel why" aria-label="Explanation">
         <p>
           <b>Why: </b>
-          <Prose text={why.value?.why.replace(message, () => gist(message)) ?? "…"} />
+          <Prose text={why.value?.why.replace(message, () => one.error?.line ?? message) ?? "…"} />
         </p>
         {message.includes("\n") && (
           <pre tabIndex={0} aria-label="Error">
@@ -291,7 +293,7 @@ function Head({ job, canRetry, retryWarnings }: { job: ExactJob; canRetry: boole
         {job.cancel_requested?.unreachable_node && <Badge word="node unreachable: may still be running" tone="warn" />}
         {job.error && (
           <span class="job-error">
-            <Prose text={gist(job.error.message)} />
+            <Prose text={gist(job.error)} />
           </span>
         )}
       </p>
@@ -412,7 +414,7 @@ function AttemptRow({ one }: { one: Attempt }) {
         <Badge word={one.outcome ?? "running"} />
         {one.error && (
           <small>
-            <Prose text={gist(one.error.message)} />
+            <Prose text={gist(one.error)} />
           </small>
         )}
       </td>
@@ -440,7 +442,7 @@ function Events({ story }: { story: JobStory | null }) {
       one.outcome,
       one.state !== one.event && one.state,
       one.reason,
-      one.error && gist(one.error.message),
+      one.error && gist(one.error),
     ]
       .filter(Boolean)
       .join(", ");

@@ -16,7 +16,7 @@ import { VirtualRows } from "../parts/virtual";
 import { may } from "../rights";
 import { hrefOf, hrefOfJob } from "../router";
 import { ArrayCells } from "./jobs/array_cells";
-import { bulk } from "./jobs/bulk";
+import { bulk, JobNames } from "./jobs/bulk";
 import { asked, Filter, filteredBeyondState, query, Ways } from "./jobs/filter";
 import { type Action, ACTIONS, clearSelection, select, selected, selectOnly } from "./jobs/selection";
 
@@ -82,11 +82,18 @@ function Tabs() {
   );
 }
 
+/** A job that has left the list is no longer selected, because the user can't see it. */
+function selectedRows(list: JobRows): Row[] {
+  void list.turn.value;
+  const ids = selected.value;
+  return ids.size === 0 ? [] : list.rows.filter((row) => ids.has(row.id));
+}
+
 function Bulk({ list }: { list: JobRows }) {
   const state = query.value.get("state") ?? "";
   const mayRetry = state === "" || RETRIABLE.has(state as JobState);
   const mayCancel = state === "" || !(RETRIABLE.has(state as JobState) || state === "succeeded");
-  const chosen = selected.value.size;
+  const chosen = selectedRows(list).length;
   if (!may("submit")) return null;
   if (chosen > 0) {
     return (
@@ -117,15 +124,17 @@ function Bulk({ list }: { list: JobRows }) {
 }
 
 async function actOnSelected(action: Action, list: JobRows): Promise<void> {
-  const ids = [...selected.peek()];
+  const rows = selectedRows(list);
+  const ids = rows.map((row) => row.id);
   const jobs = plural(ids.length, "job");
-  const failed = list.rows.filter((row) => row.state === "failed" && selected.peek().has(row.id));
+  const failed = rows.filter((row) => row.state === "failed");
   const warnings = (await action.warn?.(failed.map((row) => row.id))) ?? [];
   confirmed({
     title: `${action.verb} ${jobs}?`,
     body: (
       <>
         <p>{action.effect}</p>
+        <JobNames jobs={rows} total={rows.length} />
         <Warnings texts={warnings} />
       </>
     ),
@@ -205,6 +214,7 @@ function List({ list }: { list: JobRows }) {
           count={list.rows.length}
           height={narrow.value ? NARROW_ROW_PX : ROW_PX}
           onShown={shown}
+          keyOf={(place) => list.rows[place]?.id}
           row={(place) => <Cells row={list.rows[place]} />}
         />
       </div>
@@ -214,9 +224,12 @@ function List({ list }: { list: JobRows }) {
 }
 
 /** Selects all jobs that the list has loaded. */
-function SelectAll({ rows }: { rows: Row[] }) {
-  const ids = rows.filter((row) => !row.isArray && may("submit", row.queue)).map((row) => row.id);
-  const all = ids.length > 0 && selected.value.size >= ids.length;
+function SelectAll({ rows }: { rows: readonly Row[] }) {
+  // While the list is scrolled, it keeps the rows that no longer belong in this tab.
+  const state = query.value.get("state");
+  const isSelectable = (row: Row) => !row.isArray && (!state || state.includes(row.state)) && may("submit", row.queue);
+  const ids = rows.filter(isSelectable).map((row) => row.id);
+  const all = ids.length > 0 && ids.every((id) => selected.value.has(id));
   return (
     <input
       type="checkbox"

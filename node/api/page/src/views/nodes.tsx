@@ -2,7 +2,7 @@
 
 import { requestJson } from "../api/client";
 import type { NodeRow } from "../api/types";
-import { bytes, count, plural, rate, roundTrip, span } from "../format";
+import { bytes, count, rate, roundTrip, span } from "../format";
 import { cluster, dataError, isReporting, lastReports, nodes, refresh } from "../live/data";
 import { load } from "../live/load";
 import {
@@ -200,11 +200,8 @@ function drain(row: NodeRow, on: boolean, onDone?: () => void): void {
     title: on ? `Drain ${row.name}?` : `Undrain ${row.name}?`,
     body: on ? (
       <p>
-        The node will stop accepting new jobs.{" "}
-        {row.running === 0
-          ? "No jobs are running on it."
-          : `Its ${plural(row.running, "running job")} will be allowed to finish.`}{" "}
-        {row.role === "dispatcher+worker" && "It remains the dispatcher."}
+        The node will stop accepting new jobs. Its running jobs will be allowed to finish, but its service instances
+        will be stopped and moved to other nodes. {row.role === "dispatcher+worker" && "It remains the dispatcher."}
       </p>
     ) : (
       <p>The node will accept new jobs again.</p>

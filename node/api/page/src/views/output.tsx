@@ -164,9 +164,9 @@ function Lines({ lines, needle }: { lines: LogMatch[]; needle: string }) {
       </p>
       {lines.map((one, at) => (
         <p key={at} class="match mono">
-          <span class="muted">
+          <a class="muted" href={`${hrefOfJob(one.job)}?attempt=${one.attempt}&stream=${one.stream}&line=${one.line}`}>
             {one.stream}:{one.line}
-          </span>
+          </a>
           <span>{marked(one.text, needle)}</span>
         </p>
       ))}

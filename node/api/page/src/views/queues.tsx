@@ -3,11 +3,11 @@
 import { useSignal } from "@preact/signals";
 import { requestJson, errorText } from "../api/client";
 import type { Queue, QueuePage } from "../api/types";
-import { count, isDuration, plural, span } from "../format";
-import { queuesPath, readQueues, refresh } from "../live/data";
+import { count, plural, span } from "../format";
+import { cluster, queuesPath, readQueues, refresh } from "../live/data";
 import { useResource } from "../live/resource";
 import { Ago, Badge, Empty, Loading, ErrorMessage, DataTable, Prose } from "../parts/widgets";
-import { confirmed, Dialog, done, showNotice } from "../parts/dialogs";
+import { confirmed, Dialog, done, showNotice, onSingleClick } from "../parts/dialogs";
 import { may } from "../rights";
 import { hrefOf } from "../router";
 
@@ -132,7 +132,11 @@ function Row({ row, onEdit, onChange }: { row: Queue; onEdit: () => void; onChan
       <td>{limits.length === 0 ? <span class="muted">none</span> : limits.join(", ")}</td>
       <td class="num">{row.weight}</td>
       <td class="blocked">
-        {row.held_by === null && !row.unschedulable && <span class="muted">nothing</span>}
+        {cluster.value?.paused ? (
+          <Badge word="cluster paused" tone="warn" />
+        ) : (
+          row.held_by === null && !row.unschedulable && <span class="muted">nothing</span>
+        )}
         {row.held_by !== null && <Badge word={row.held_by} tone="warn" />}
         {row.opens_at && (
           <small>
@@ -152,7 +156,7 @@ function Row({ row, onEdit, onChange }: { row: Queue; onEdit: () => void; onChan
         {may("admin", row.name) && (
           <button
             type="button"
-            onClick={() => void pause(row, onChange)}
+            onClick={onSingleClick(() => pause(row, onChange))}
             aria-label={`${row.paused ? "Resume" : "Pause"} ${row.name}`}
           >
             {row.paused ? "Resume" : "Pause"}
@@ -201,7 +205,7 @@ function purge(row: Queue, onChange: () => void): void {
   confirmed({
     title: `Purge queue ${row.name}?`,
     body: <p>This cancels every waiting job in the queue (currently {count(waiting)}). Running jobs continue.</p>,
-    verb: `Cancel ${plural(waiting, "waiting job")}`,
+    verb: "Cancel all waiting jobs",
     danger: true,
     act: async () => {
       const said = await requestJson<{ cancelled: number }>(pathOf(row, ":purge"), { method: "POST" });
@@ -230,10 +234,8 @@ function Edit({ queue, onChange, onClose }: { queue: Queue; onChange: () => void
     if (now[name] !== "" && !WHOLE.test(now[name])) wrong[name] = "must be a positive whole number, or empty";
   if (now.keep !== "" && !/^\d+$/.test(now.keep)) wrong.keep = "must be a whole number, or empty";
   if (!WHOLE.test(now.weight)) wrong.weight = "must be a positive whole number";
-  for (const name of ["ratePer", "age"] as const)
-    if (now[name] !== "" && !isDuration(now[name])) wrong[name] = "must be a duration such as 90s or 1h30m, or empty";
   if ((now.rateCount === "") !== (now.ratePer === ""))
-    wrong.ratePer ??= "enter both the number of starts and the period, or neither";
+    wrong.ratePer = "enter both the number of starts and the period, or neither";
   const field = (name: keyof typeof now, label: string, hint: string) => (
     <div>
       <label>

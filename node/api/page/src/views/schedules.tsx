@@ -6,15 +6,16 @@ import { requestJson } from "../api/client";
 import type { GroupSubmitted, Job, Schedule, WorkflowPage } from "../api/types";
 import { count, plural } from "../format";
 import { useResource } from "../live/resource";
-import { confirmed, done, showNotice } from "../parts/dialogs";
+import { confirmed, done, onSingleClick, showNotice } from "../parts/dialogs";
 import { Lacks } from "../parts/lacks";
 import { Ago, Badge, DataTable, Empty, ErrorMessage, Loading } from "../parts/widgets";
 import { may, mayDescribe } from "../rights";
-import { swap, where } from "../router";
+import { go, hrefOf, swap, where } from "../router";
 import { Details } from "./schedules/details";
 import { pathOf, ScheduleForm } from "./schedules/form";
 import { hrefOfRun, needsAttention, STATUS_TONE, Strip } from "./schedules/runs";
 import { WorkflowTable } from "./workflows/table";
+import { postOnce } from "../api/once";
 
 /** The end of a run is no event of its schedule. */
 const POLL_MS = 5_000;
@@ -27,9 +28,21 @@ function rank(row: Schedule): number {
   return STATUS_TONE[row.status] === "bad" ? 0 : needsAttention(row) ? 1 : 2;
 }
 
+/** The form has its own address, so that Back and the menu lead to the list. */
 export function Schedules() {
-  /** The schedule in the form; a new one has no name yet. */
-  const edited = useSignal<{ name: string | null } | null>(null);
+  const { query } = where.value;
+  const edited = query.get("edit");
+  if (edited === null && !query.has("new")) return <List />;
+
+  const close = () => go(hrefOf("schedules", { name: query.get("name") ?? "" }));
+  return <ScheduleForm key={edited} name={edited} onClose={close} />;
+}
+
+function openForm(target: { edit: string } | { new: string }): void {
+  go(hrefOf("schedules", { name: where.peek().query.get("name") ?? "", ...target }));
+}
+
+function List() {
   const limit = useSignal(ROWS_STEP);
   const { value, error, again } = useResource<{ schedules: Schedule[] }>(
     "v1/schedules?consistency=local",
@@ -42,13 +55,6 @@ export function Schedules() {
   });
   if (value.value === null)
     return error.value === null ? <Loading what="schedules" /> : <ErrorMessage what={error.value} onAgain={again} />;
-  if (edited.value !== null) {
-    const close = (changed: boolean) => {
-      edited.value = null;
-      if (changed) again();
-    };
-    return <ScheduleForm name={edited.value.name} onClose={close} />;
-  }
   const all = value.value.schedules;
   const name = where.value.query.get("name") ?? "";
   const matches = (row: { name: string }) => row.name.includes(name.trim().toLowerCase());
@@ -77,7 +83,7 @@ export function Schedules() {
             />
           )}
           {may("submit") && (
-            <button type="button" class="primary" onClick={() => (edited.value = { name: null })}>
+            <button type="button" class="primary" onClick={() => openForm({ new: "true" })}>
               New schedule
             </button>
           )}
@@ -110,7 +116,7 @@ export function Schedules() {
             </thead>
             <tbody>
               {rows.slice(0, limit.value).map((row) => (
-                <Row key={row.name} row={row} onChange={again} onEdit={() => (edited.value = { name: row.name })} />
+                <Row key={row.name} row={row} onChange={again} onEdit={() => openForm({ edit: row.name })} />
               ))}
             </tbody>
           </table>
@@ -183,7 +189,7 @@ function Row({ row, onChange, onEdit }: { row: Schedule; onChange: () => void; o
             </button>
           )}
           {may("operate", row.job.queue) && (
-            <button type="button" aria-label={`${verb} ${row.name}`} onClick={() => void toggle()}>
+            <button type="button" aria-label={`${verb} ${row.name}`} onClick={onSingleClick(toggle)}>
               {row.paused ? <Play /> : <Pause />} {verb}
             </button>
           )}
@@ -211,7 +217,7 @@ function runNow(row: Schedule, onChange: () => void): void {
     body: <p>This runs the job once now. Scheduled runs aren't affected.</p>,
     verb: "Run now",
     act: async () => {
-      const run = await requestJson<Job | GroupSubmitted>(pathOf(row.name, ":trigger"), { method: "POST" });
+      const run = await postOnce<Job | GroupSubmitted>(pathOf(row.name, ":trigger"));
       onChange();
       setTimeout(() => showNotice(`Started ${row.name}.`, false, hrefOfRun("id" in run ? run.id : run.group)), 0);
       return `Started ${row.name}.`;

@@ -11,7 +11,8 @@ import { confirmed, done, showNotice } from "../parts/dialogs";
 import { Ago, DataTable, Empty, ErrorMessage, Loading, Prose } from "../parts/widgets";
 import { describeGrants, may, mayEverywhere, mayManage } from "../rights";
 import { hrefOf, where } from "../router";
-import { DefinitionForm, type DefinitionTab } from "./settings/form";
+import { DefinitionForm, type DefinitionTab, SecretInput } from "./settings/form";
+import { requireVersion, secretOf } from "./settings/saving";
 import { test } from "./settings/tests";
 
 const POLL_MS = 10_000;
@@ -39,8 +40,18 @@ const COMMON = [
   "warnings",
 ];
 
-/** The names of the columns, and the cells of each row. The first cell names the row, and the last one has its buttons. */
-type Table = [string[], ComponentChildren[][]];
+/** The first cell names the row, and the last one has its buttons. */
+interface Row {
+  key: string;
+  cells: ComponentChildren[];
+}
+
+type Table = [columns: string[], rows: Row[]];
+
+interface Actions {
+  again: () => void;
+  edit: (definition: Definition) => void;
+}
 
 export function Settings() {
   const tabs = Object.keys(TABS).filter((one) =>
@@ -72,17 +83,28 @@ function Tab({ tab }: { tab: string }) {
     error,
     again,
   } = useResource<Record<string, unknown>>(path, ["reset"], POLL_MS);
-  if (error.value !== null) return <ErrorMessage what={error.value} onAgain={again} />;
-  if (value === null) return <Loading what={tab} />;
-  const [columns, rows] = tableOf(tab, value, again);
-  const creatable = may("admin") && DEFINITION_TABS.find((one) => one === tab);
+  // The form keeps the definition as it was when it was opened, whatever happens to the list.
+  const form = useSignal<{ existing?: Definition } | null>(null);
+  const failure = error.value !== null && <ErrorMessage what={error.value} onAgain={again} />;
+  if (value === null) return failure || <Loading what={tab} />;
+
+  const [columns, rows] = tableOf(tab, value, { again, edit: (existing) => (form.value = { existing }) });
+  const formTab = DEFINITION_TABS.find((one) => one === tab);
+  const closeForm = () => {
+    form.value = null;
+    again();
+  };
   return (
     <>
-      {creatable && (
+      {failure}
+      {formTab && may("admin") && (
         <div class="bar end">
-          <FormButton tab={creatable} onChange={again} />
+          <button type="button" class="primary" onClick={() => (form.value = {})}>
+            <Plus /> New {tab.slice(0, -1)}
+          </button>
         </div>
       )}
+      {formTab && form.value && <DefinitionForm tab={formTab} existing={form.value.existing} onClose={closeForm} />}
       {rows.length === 0 ? (
         <Empty title={`No ${tab} yet`}>
           <p>
@@ -92,29 +114,6 @@ function Tab({ tab }: { tab: string }) {
       ) : (
         <SettingsTable tab={tab} table={[columns, rows]} />
       )}
-    </>
-  );
-}
-
-function FormButton({ tab, existing, onChange }: { tab: DefinitionTab; existing?: Definition; onChange: () => void }) {
-  const isOpen = useSignal(false);
-  const open = () => (isOpen.value = true);
-  const close = () => {
-    isOpen.value = false;
-    onChange();
-  };
-  return (
-    <>
-      {existing ? (
-        <button type="button" aria-label={`Edit ${existing.name}`} onClick={open}>
-          Edit…
-        </button>
-      ) : (
-        <button type="button" class="primary" onClick={open}>
-          <Plus /> New {tab.slice(0, -1)}
-        </button>
-      )}
-      {isOpen.value && <DefinitionForm tab={tab} existing={existing} onClose={close} />}
     </>
   );
 }
@@ -136,8 +135,8 @@ function SettingsTable({ tab, table: [columns, rows] }: { tab: string; table: Ta
           </tr>
         </thead>
         <tbody>
-          {rows.map(([name, ...cells], place) => (
-            <tr key={place}>
+          {rows.map(({ key, cells: [name, ...cells] }) => (
+            <tr key={key}>
               <th scope="row">{name}</th>
               {cells.map((cell, column) => (
                 <td key={column} class={column === cells.length - 1 ? "acts" : "target"}>
@@ -152,11 +151,12 @@ function SettingsTable({ tab, table: [columns, rows] }: { tab: string; table: Ta
   );
 }
 
-function tableOf(tab: string, value: Record<string, unknown>, again: () => void): Table {
+function tableOf(tab: string, value: Record<string, unknown>, actions: Actions): Table {
+  const { again } = actions;
   if (tab === "cluster") return ofCluster(value, again);
   if (tab === "tokens") return ofTokens(value[tab] as Token[], again);
   if (tab === "logins") return ofLogins(value[tab] as Login[], again);
-  return ofDefinitions(tab, value[tab] as Definition[], again);
+  return ofDefinitions(tab, value[tab] as Definition[], actions);
 }
 
 /** A button that asks before it sends its request. With `input`, it asks for a text, too. */
@@ -166,19 +166,18 @@ function change(
   effect: string,
   send: (text: string) => Promise<unknown>,
   after: () => void,
-  input?: { type: "text" | "password"; value: string },
+  input?: { isSecret: boolean; value: string },
 ) {
   const ask = () => {
     let text = input?.value ?? "";
     const field = input && (
       <label>
         New value
-        <input
-          type={input.type as "text"}
-          autoComplete="off"
-          defaultValue={text}
-          onInput={(event) => (text = event.currentTarget.value)}
-        />
+        {input.isSecret ? (
+          <SecretInput onInput={(event) => (text = event.currentTarget.value)} />
+        ) : (
+          <input autoComplete="off" defaultValue={text} onInput={(event) => (text = event.currentTarget.value)} />
+        )}
       </label>
     );
     const act = async () => {
@@ -212,7 +211,7 @@ function ofCluster(settings: Record<string, unknown>, again: () => void): Table 
   const row = ([name, value]: [string, unknown]) => {
     const send = (text: string) => requestJson("v1/cluster/settings", { method: "PATCH", body: { [name]: text } });
     const description = SETTING_DESCRIPTIONS[name] ?? "";
-    return [
+    const cells = [
       <div key="name" class="setting">
         {name}
         <small>
@@ -221,10 +220,11 @@ function ofCluster(settings: Record<string, unknown>, again: () => void): Table 
       </div>,
       String(value),
       change("Change", name, description, send, again, {
-        type: "text",
+        isSecret: false,
         value: String(value),
       }),
     ];
+    return { key: name, cells };
   };
   return [["Setting", "Value"], Object.entries(settings).map(row)];
 }
@@ -247,14 +247,17 @@ function ofTokens(tokens: Token[], again: () => void): Table {
         )}
       </div>
     );
-    return [
+    const cells = [
       name,
-      role,
+      <span key="role" class="unbroken">
+        {role}
+      </span>,
       limits,
       token.created_by,
       expires,
       change("Revoke", name, "The token will stop working immediately.", send, again),
     ];
+    return { key: token.id, cells };
   };
   return [["Name", "Role", "Grants", "Created by", "Expires"], tokens.map(row)];
 }
@@ -269,7 +272,8 @@ function ofLogins(logins: Login[], again: () => void): Table {
       send,
       again,
     );
-    return [login.name, describeGrants(login.grants), <Ago key="expires" at={login.expires_at} />, revoke];
+    const cells = [login.name, describeGrants(login.grants), <Ago key="expires" at={login.expires_at} />, revoke];
+    return { key: `${login.name} ${login.expires_at}`, cells };
   };
   return [["Person", "Grants", "Expires"], logins.map(row)];
 }
@@ -277,6 +281,7 @@ function ofLogins(logins: Login[], again: () => void): Table {
 /** Writes the value of a field in words instead of JSON. */
 function describe(value: unknown): string {
   if (Array.isArray(value)) return value.map(describe).join(", ");
+  if (typeof value === "string" && value.includes("-----BEGIN CERTIFICATE")) return "a certificate";
   if (typeof value !== "object" || value === null) return String(value);
   return Object.entries(value)
     .map(([field, inner]) => `${field} ${describe(inner)}`)
@@ -288,7 +293,7 @@ function startTest(tab: string, definition: Definition): void {
   void done(() => test(tab, definition));
 }
 
-function ofDefinitions(tab: string, all: Definition[], again: () => void): Table {
+function ofDefinitions(tab: string, all: Definition[], { again, edit }: Actions): Table {
   const row = (one: Definition) => {
     const path = `v1/${tab}/${encodeURIComponent(one.name)}`;
     const own = Object.entries({ ...one.nodes, ...one }).filter(([field]) => !COMMON.includes(field));
@@ -302,6 +307,7 @@ function ofDefinitions(tab: string, all: Definition[], again: () => void): Table
         <Prose text={detail} />
       </small>
     ));
+    const users = one.used_by?.map((user) => `${user.kind} ${user.name}`).join(", ");
     const actions = mayManage(one.queues) && (
       <>
         {tab !== "secrets" && (
@@ -309,38 +315,48 @@ function ofDefinitions(tab: string, all: Definition[], again: () => void): Table
             Test
           </button>
         )}
-        {(tab === "connections" || tab === "channels") && <FormButton tab={tab} existing={one} onChange={again} />}
+        {tab !== "secrets" && (
+          <button type="button" aria-label={`Edit ${one.name}`} onClick={() => edit(one)}>
+            Edit…
+          </button>
+        )}
         {tab === "secrets" &&
           change(
             "Change",
             one.name,
             "New attempts will use the new value. Running attempts keep the old one.",
-            (value) => requestJson(path, { method: "PUT", body: { value } }),
+            async (text) => {
+              await requireVersion(tab, one.name, one.version);
+              await requestJson(path, { method: "PUT", body: { value: secretOf(text) } });
+            },
             again,
-            { type: "password", value: "" },
+            { isSecret: true, value: "" },
           )}
         {change(
           "Delete",
           one.name,
-          "Jobs and workflows that use it will fail.",
+          users
+            ? `These use it and will fail: ${users}.`
+            : "No stored definition uses it, but any job that does will fail.",
           () => requestJson(path, { method: "DELETE" }),
           again,
         )}
       </>
     );
-    return [
+    const cells = [
       one.name,
       <div key="fields">
         {fields}
         <small>version {one.version}</small>
         {warnings}
       </div>,
-      one.used_by?.map((user) => `${user.kind} ${user.name}`).join(", "),
+      users,
       one.queues.join(", ") || "all",
       <Ago key="changed" at={one.updated_at} />,
       <Ago key="used" at={one.last_used_at} />,
       actions,
     ];
+    return { key: one.name, cells };
   };
   return [["Name", "Details", "Used by", "Queues", "Changed", "Last used"], all.map(row)];
 }

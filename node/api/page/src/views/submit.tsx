@@ -3,17 +3,18 @@
 import { useComputed, useSignal } from "@preact/signals";
 import type { ComponentChildren } from "preact";
 import { useEffect } from "preact/hooks";
-import { requestJson, requestText, RequestError, token, url, errorText } from "../api/client";
+import { fieldErrorText, requestText, RequestError, token, url, errorText } from "../api/client";
 import type { Job } from "../api/types";
 import { curl } from "../commands";
 import { queues } from "../live/data";
-import { Panel } from "../parts/widgets";
+import { Panel, Prose } from "../parts/widgets";
 import { Command } from "../parts/command";
 import { showNotice } from "../parts/dialogs";
 import { submitLimits } from "../rights";
 import { go, hrefOfJob, where } from "../router";
 import { buildClone, type Original, readOriginal } from "./submit/clone";
 import { BLANK, build, type Errors, type Form, fieldOfPointer } from "./submit/spec";
+import { postOnce } from "../api/once";
 
 const METHODS = ["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS"];
 
@@ -67,12 +68,9 @@ export function Submit() {
     busy.value = true;
     trouble.value = [];
     try {
-      const job = await requestJson<Job & { first_id?: string; deduplicated?: boolean }>(path, {
-        method: "POST",
-        body: built.value.spec,
-      });
+      const job = await postOnce<Job & { first_id?: string; deduplicated?: boolean }>(path, built.value.spec);
       showNotice(
-        job.deduplicated ? "A job with this key already exists, so nothing was submitted." : "Submitted the job.",
+        job.deduplicated ? "This job was already submitted, so nothing new was created." : "Submitted the job.",
       );
       go(hrefOfJob(job.first_id ?? job.id));
     } catch (error) {
@@ -88,7 +86,7 @@ export function Submit() {
     const rest: string[] = found.length === 0 ? [errorText(error)] : [];
     for (const one of found) {
       const place = fieldOfPointer(one.pointer, form.peek());
-      if (place === null) rest.push(`${one.pointer || "the job"}: ${one.detail}`);
+      if (place === null) rest.push(fieldErrorText(one));
       else placed[place] = one.detail;
     }
     refused.value = placed;
@@ -122,7 +120,7 @@ export function Submit() {
           />
           {trouble.value.map((one) => (
             <p class="field-error" role="alert" key={one}>
-              {one}
+              <Prose text={one} />
             </p>
           ))}
           <div class="buttons">
@@ -154,6 +152,10 @@ interface FieldOf extends Parts {
 
 function Field({ name, label, hint, lines, type, list, now, change, leave, errorOf }: FieldOf) {
   const error = errorOf(name);
+  useEffect(() => {
+    const section = document.getElementById(`field-${name}`)?.closest("details");
+    if (section && error !== undefined) section.open = true;
+  }, [error]);
   const shared = {
     id: `field-${name}`,
     value: String(now[name]),
@@ -182,7 +184,7 @@ function Field({ name, label, hint, lines, type, list, now, change, leave, error
       )}
       {error && (
         <p class="field-error" id={`error-${name}`}>
-          {error}
+          <Prose text={error} />
         </p>
       )}
     </div>

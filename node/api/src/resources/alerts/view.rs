@@ -1,5 +1,6 @@
 //! Alerts and their messages, as the API shows them.
 
+use crate::error_line;
 use crate::reason::{Details, code_and_details};
 use crate::schema::{self, Id, Time};
 use relais_core::ledger::Ledger;
@@ -99,7 +100,8 @@ impl AlertView {
             since: Time(alert.since),
             count: alert.count,
             error: alert.cause.text.to_string(),
-            error_line: crate::error_line::of_alert(ledger, state),
+            error_line: error_line::of_alert(ledger, state)
+                .or_else(|| error_line::of_message(&alert.cause.text.text())),
             code,
             details,
             job: alert.cause.job.map(Id),

@@ -11,6 +11,7 @@ use crate::read::{self, NodeNames};
 use crate::resources::jobs::failures::{self, FailureId};
 use crate::resources::jobs::retry::{self, Candidate, RetryBody, with_dependents};
 use crate::resources::jobs::{CancelBody, FILTER_PARAMETERS, each_match, filter};
+use crate::schema::Id;
 use crate::{Api, audit};
 use relais_core::ledger::JobFilter;
 use relais_protocol::ids::JobId;
@@ -21,7 +22,7 @@ use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::{Outcome, Record, Refusal};
 use relais_spec::Warning;
 use relais_spec::json;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashSet};
 use utoipa::ToSchema;
 
@@ -71,7 +72,55 @@ pub(crate) struct BulkOutcome {
     #[schema(required = false)]
     #[serde(skip_serializing_if = "Vec::is_empty")]
     warnings: Vec<Warning>,
+    /// The matching jobs. Only included with `with_ids=true`.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ids: Option<Vec<Id>>,
     dry_run: bool,
+}
+
+#[derive(Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+pub(crate) struct CancelManyBody {
+    #[schema(max_length = 500)]
+    reason: Option<String>,
+    /// Limits the action to these jobs, such as those that a dry run listed.
+    #[schema(value_type = Option<Vec<Id>>)]
+    ids: Option<Vec<String>>,
+}
+
+#[derive(Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields, expecting = "an object")]
+pub(crate) struct RetryManyBody {
+    /// Discard the jobs' checkpoints and start from the beginning.
+    from_start: Option<bool>,
+    /// Limits the action to these jobs, such as those that a dry run listed.
+    #[schema(value_type = Option<Vec<Id>>)]
+    ids: Option<Vec<String>>,
+}
+
+type RecordFor = Box<dyn Fn(JobId) -> Record + Send + Sync>;
+
+/// Returns the function that makes each job's record, and the ids to which the action is limited.
+fn read_body(body: &[u8], action: BulkAction) -> Result<(RecordFor, Option<HashSet<JobId>>), Problem> {
+    let (record, ids): (RecordFor, _) = match action {
+        BulkAction::Cancel => {
+            let CancelManyBody { reason, ids } = json::read_optional(body)?;
+            let reason = CancelBody { reason }.reason()?;
+            (Box::new(move |job| Record::Cancel { job, reason: reason.clone() }), ids)
+        }
+        BulkAction::Retry => {
+            let RetryManyBody { from_start, ids } = json::read_optional(body)?;
+            (Box::new(RetryBody { from_start }.record()), ids)
+        }
+        BulkAction::Delete => (Box::new(|job| Record::Delete { job }), None),
+    };
+
+    let parse = |(index, id): (usize, &String)| {
+        id.parse().map_err(|_| Problem::invalid_field(format!("/ids/{index}"), "must be a full job id"))
+    };
+    let ids = ids.map(|ids| ids.iter().enumerate().map(parse).collect()).transpose()?;
+    Ok((record, ids))
 }
 
 fn is_zero(count: &usize) -> bool {
@@ -83,17 +132,10 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
     let query = &request.query;
     let dry_run = query.boolean("dry_run")?;
     let failure = FailureId::in_query(query)?;
-    let record: Box<dyn Fn(JobId) -> Record + Send + Sync> = match action {
-        BulkAction::Cancel => {
-            let reason = json::read_optional::<CancelBody>(&request.body)?.reason()?;
-            Box::new(move |job| Record::Cancel { job, reason: reason.clone() })
-        }
-        BulkAction::Retry => Box::new(RetryBody::read(&request.body)?),
-        BulkAction::Delete => Box::new(|job| Record::Delete { job }),
-    };
+    let (record, ids) = read_body(&request.body, action)?;
     // An empty value is often an unset variable, and would select all jobs.
     let has_filter = FILTER_PARAMETERS.iter().any(|name| query.all(name).any(|value| !value.is_empty()));
-    if !has_filter && failure.is_none() && !query.boolean("all")? {
+    if !has_filter && failure.is_none() && ids.is_none() && !query.boolean("all")? {
         let detail = "the request has no filter. Add one (GET /v1/jobs accepts the same filters), or add all=true to \
             change every job";
         return Err(Problem::new(ProblemKind::InvalidRequest, detail));
@@ -104,13 +146,14 @@ pub(crate) async fn change(api: &Api, request: &Request, action: BulkAction) -> 
         return Err(Problem::new(ProblemKind::NoDispatcher, detail));
     }
     let names = NodeNames::of(&api.backend.ledger());
-    let mut filter = filter(request, &api.backend.ledger(), &names)?;
+    let mut filter = filter(api, request, &api.backend.ledger(), &names)?;
     if filter.states.is_empty() {
         filter.states = if failure.is_some() { failures::STATES.to_vec() } else { states_for(action) };
     }
 
-    let (mut jobs, left_out) = select(api, &filter, failure, action).await?;
-    let mut outcome = BulkOutcome { matched: jobs.len(), left_out, dry_run, ..BulkOutcome::default() };
+    let (mut jobs, left_out) = select(api, &filter, failure, ids.as_ref(), action).await?;
+    let ids = query.boolean("with_ids")?.then(|| jobs.iter().map(|job| Id(job.id)).collect());
+    let mut outcome = BulkOutcome { matched: jobs.len(), left_out, ids, dry_run, ..BulkOutcome::default() };
     match action {
         BulkAction::Cancel => jobs.reverse(),
         BulkAction::Retry => {
@@ -149,6 +192,7 @@ async fn select(
     api: &Api,
     filter: &JobFilter,
     failure: Option<FailureId>,
+    ids: Option<&HashSet<JobId>>,
     action: BulkAction,
 ) -> Result<(Vec<Candidate>, Vec<LeftOut>), Problem> {
     let mut jobs = Vec::new();
@@ -156,6 +200,7 @@ async fn select(
     let mut runs_to_stop = HashSet::new();
     let sort = |job: &Job| match why_left_out(job, action) {
         _ if failure.is_some() && FailureId::of(job) != failure => {}
+        _ if ids.is_some_and(|ids| !ids.contains(&job.id)) => {}
 
         None => {
             if matches!(job.role(), JobRole::Run(_)) && job.cancel.is_none() {

@@ -87,6 +87,8 @@ struct FailureGroup {
     namespace: Option<String>,
     /// The newest job's error.
     error: String,
+    /// The line of `error` that explains the most, or `null` if it has only one line.
+    error_line: Option<String>,
     count: usize,
     first_failed_at: Time,
     last_failed_at: Time,
@@ -122,6 +124,7 @@ impl FailureGroup {
             name: format!("{name:.TEXT_CHARS$}"),
             queue: newest.spec.queue.to_string(),
             namespace: namespace_of(newest).map(str::to_owned),
+            error_line: crate::error_line::of_message(&error),
             error: format!("{error:.TEXT_CHARS$}"),
             count: 0,
             first_failed_at: Time(failed_at),
@@ -145,7 +148,7 @@ pub(crate) async fn list(api: &Api, request: &Request) -> HandlerResult {
     let limit = request.query.integer("limit", 1, 500)?.unwrap_or(50) as usize;
     let freshness = read::refresh(api, request.query.is_local_read()?).await;
     let names = NodeNames::of(&api.backend.ledger());
-    let mut filter = filter(request, &api.backend.ledger(), &names)?;
+    let mut filter = filter(api, request, &api.backend.ledger(), &names)?;
     if filter.states.is_empty() {
         filter.states = STATES.to_vec();
     }

@@ -31,16 +31,20 @@ use utoipa::ToSchema;
 #[serde(deny_unknown_fields, expecting = "an object")]
 pub(crate) struct RetryBody {
     /// Discard the job's checkpoint and start from the beginning.
-    from_start: Option<bool>,
+    pub(super) from_start: Option<bool>,
 }
 
 impl RetryBody {
     /// Reads a body, and returns the function that makes the record for a job.
     pub(crate) fn read(body: &[u8]) -> Result<fn(JobId) -> Record, Problem> {
-        if json::read_optional::<Self>(body)?.from_start != Some(true) {
-            return Ok(Record::retry);
+        Ok(json::read_optional::<Self>(body)?.record())
+    }
+
+    pub(super) fn record(&self) -> fn(JobId) -> Record {
+        if self.from_start != Some(true) {
+            return Record::retry;
         }
-        Ok(|job| Record::Retry { job, fields: Fields::of(field::FromStart(())) })
+        |job| Record::Retry { job, fields: Fields::of(field::FromStart(())) }
     }
 }
 

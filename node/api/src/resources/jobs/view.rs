@@ -207,6 +207,10 @@ pub(crate) struct ErrorView<'a> {
     kind: &'static str,
     #[schema(value_type = String)]
     message: Cow<'a, str>,
+    /// The line of `message` that explains the most. Omitted if the message has only one line.
+    #[schema(nullable = false)]
+    #[serde(skip_serializing_if = "Option::is_none")]
+    line: Option<String>,
     /// Identifies the reason regardless of its wording. `null` if it is free text.
     code: Option<&'static str>,
     /// The values that the reason mentions, by name.
@@ -294,7 +298,8 @@ pub(crate) fn error(error: &JobError) -> ErrorView<'_> {
         ErrorKind::Worker | ErrorKind::WorkerFinal => error.message.decoded_report(),
         _ => error.message.decoded(),
     });
-    ErrorView { kind: error.kind.as_str(), message: error.message.text(), code, details }
+    let message = error.message.text();
+    ErrorView { kind: error.kind.as_str(), line: crate::error_line::of_message(&message), message, code, details }
 }
 
 /// The name of the external worker that runs an attempt.

@@ -8,9 +8,11 @@ use crate::http::response::{HandlerResult, Response};
 use crate::schema::{self, Id, Time};
 use crate::{Api, read};
 use relais_core::ledger::Ledger;
+use relais_core::timetable::Timetable;
 use relais_protocol::ids::JobId;
 use relais_protocol::jobs::retention::{self, StepOutcome};
 use relais_protocol::jobs::state::StateName;
+use relais_protocol::schedules::schedule::ScheduleName;
 use relais_protocol::time::UnixMs;
 use relais_spec::json::Json;
 use relais_workflow::definition::params;
@@ -42,6 +44,8 @@ struct RunSummary {
     time: Time,
     /// The scheduled time formatted in the run's time zone, such as `2026-12-31 02:30 Europe/Berlin`.
     local_time: String,
+    /// The workflow's next scheduled time after `time`, or `null` if there is none. A run before then repeats this run's period.
+    period_end: Option<Time>,
     #[schema(value_type = schema::Anything)]
     params: Json,
     /// How many times the run was retried.
@@ -91,7 +95,10 @@ impl StepSummary {
 
 impl RunSummary {
     fn of(ledger: &Ledger, run: retention::RunSummary, stored: bool) -> Self {
+        let name = ScheduleName::parse(ledger.current_name(&run.workflow)).ok();
+        let times = name.and_then(|name| Timetable::of(&ledger.schedule(&name)?.0.schedule).ok());
         Self {
+            period_end: times.and_then(|times| times.next_after(run.time)).map(Time),
             local_time: ledger.local_time_of_run(Some(run.id), &run.workflow, run.time),
             id: Id(run.id),
             workflow: ledger.current_name(&run.workflow).to_owned(),

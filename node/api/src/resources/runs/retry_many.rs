@@ -11,7 +11,7 @@ use crate::{Api, audit, premises, queue_access, read};
 use relais_core::ledger::Ledger;
 use relais_protocol::access::guard::Premise;
 use relais_protocol::ids::JobId;
-use relais_protocol::jobs::job::Job;
+use relais_protocol::jobs::job::{ErrorKind, Job};
 use relais_protocol::jobs::state::StateName;
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::time::UnixMs;
@@ -54,7 +54,12 @@ pub(crate) struct ContinuedRuns {
 #[derive(Serialize, ToSchema)]
 struct ContinuedRun {
     id: Id,
+    workflow: Option<String>,
     time: Option<Time>,
+    /// `time` in the workflow's time zone, such as `2026-12-31 02:30 Europe/Berlin`.
+    local_time: Option<String>,
+    /// Whether somebody rejected one of the run's approvals.
+    rejected: bool,
     /// The number of steps included in the retry.
     steps: usize,
     /// The steps that repeat work that already succeeded.
@@ -77,6 +82,15 @@ struct Planner<'a> {
     claimed: Locks,
 }
 
+impl ContinuedRun {
+    fn describe(&mut self, ledger: &Ledger, run: &Job, workflow: &str) {
+        let time = self.time.as_ref().map_or(run.created_at, |time| time.0);
+        self.workflow = Some(ledger.current_name(workflow).to_owned());
+        self.local_time = Some(ledger.local_time_of_run(Some(run.id), workflow, time));
+        self.rejected = run.error.as_ref().is_some_and(|error| error.kind == ErrorKind::Rejected);
+    }
+}
+
 impl Planner<'_> {
     /// Fills in the report about a run, and returns its next round.
     fn plan(&mut self, report: &mut ContinuedRun) -> Result<NextRound, Problem> {
@@ -92,6 +106,7 @@ impl Planner<'_> {
         let role = run.role().workflow_run().ok_or_else(missing)?;
         let work = (role.version.workflow.clone(), role.time(), role.params().unwrap_or_default().to_owned());
         report.time = role.time().map(Time);
+        report.describe(&self.api.backend.ledger(), &run, &role.version.workflow);
         if run.is_trial() {
             return Err(super::conflict("this run is a trial; retry it with `relais run FILE --continue RUN`"));
         }
@@ -244,7 +259,10 @@ pub(crate) async fn go_on(api: &Api, request: &Request) -> HandlerResult {
     for id in selected {
         let mut report = ContinuedRun {
             id: Id(id),
+            workflow: None,
             time: None,
+            local_time: None,
+            rejected: false,
             steps: 0,
             repeated_successes: Vec::new(),
             warnings: Vec::new(),

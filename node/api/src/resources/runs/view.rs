@@ -10,6 +10,7 @@ use relais_protocol::jobs::job::Job;
 use relais_protocol::jobs::retention::RunSummary;
 use relais_protocol::jobs::role::JobRole;
 use relais_protocol::jobs::state::{JobState, StateName};
+use relais_protocol::workflows::workflow::step_ids;
 use relais_spec::json::Json;
 use relais_workflow::definition::params;
 use relais_workflow::run::locks;
@@ -118,6 +119,10 @@ pub(super) struct RunStep {
     executions: Vec<Execution>,
     /// The step's total number of attempts, across all retries of the run.
     attempts: u32,
+    /// The jobs that ran this step before the run was retried, oldest first. Omitted if there are none.
+    #[schema(required = false)]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    earlier_jobs: Vec<Id>,
     /// How long the step ran.
     duration_ms: Option<u64>,
     /// How long the step waited for a slot, a retry or an approval.
@@ -159,6 +164,12 @@ impl Execution {
             })
             .collect()
     }
+}
+
+fn earlier_jobs(backend: &dyn Backend, run: &Job, step: &str) -> Vec<Id> {
+    const ROUNDS_MAX: usize = 100;
+    let ids = (0..run.round_of(step)).take(ROUNDS_MAX).map(|round| step_ids(run.id, round, step).1);
+    ids.filter(|id| backend.ledger().job(*id).is_some_and(|job| !job.attempts.is_empty())).map(Id).collect()
 }
 
 /// A step's item counts, across all retries of the run.
@@ -317,6 +328,7 @@ impl RunStep {
             ready_at: job.map(|job| job.created_at).or(group.map(|group| group.row.created_at)).map(Time),
             executions: Execution::all_of(backend, &state),
             attempts: 0,
+            earlier_jobs: earlier_jobs(backend, run, &step.name),
             duration_ms: None,
             waited_ms: 0,
             marked_done: state.mark().map(MarkedDone::of),

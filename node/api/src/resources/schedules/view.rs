@@ -7,6 +7,7 @@ use crate::schema::{self, Duration, Id, Time};
 use relais_core::cron::CronError;
 use relais_core::ledger::{Ledger, RunEntry, ScheduleStatus};
 use relais_core::timetable::Timetable;
+use relais_protocol::ids::JobId;
 use relais_protocol::jobs::state::StateName;
 use relais_protocol::schedules::schedule::{
     Firing, FiringLog, FiringOutcome, Missed, Overlap, Schedule, ScheduleName, ScheduleRow,
@@ -16,7 +17,7 @@ use relais_spec::Warning;
 use relais_spec::alert::AlertRuleView;
 use relais_spec::schedule::Times;
 use serde::Serialize;
-use std::collections::HashSet;
+use std::cmp::Reverse;
 use utoipa::ToSchema;
 
 /// The number of runs that a schedule shows.
@@ -200,18 +201,22 @@ pub(crate) struct RunView {
 }
 
 impl RunView {
-    /// Returns the last runs of a workflow that have had their turn, also those of backfills, which its log does not list.
-    pub(crate) fn last_of_workflow(ledger: &Ledger, name: &str) -> Vec<Self> {
-        // A deleted workflow of another team may have had this name.
-        let own: HashSet<_> = ledger.runs_for(name, UnixMs(0)..=UnixMs(u64::MAX)).map(|(id, _)| id).collect();
-        let has_had_turn =
-            |(id, run): &(_, &RunEntry)| run.workflow == name && run.state != StateName::Blocked && own.contains(id);
+    /// Returns a workflow's latest runs that aren't in its log, which omits backfills.
+    pub(crate) fn backfills_of(ledger: &Ledger, name: &str, logged: &[Self]) -> Vec<Self> {
+        if logged.len() >= RUNS_SHOWN {
+            return Vec::new();
+        }
+        let is_logged = |id: JobId| logged.iter().any(|run| run.job.as_ref().is_some_and(|job| job.0 == id));
+        let all = ledger.runs_for(name, UnixMs(0)..=UnixMs(u64::MAX));
+        let mut runs: Vec<_> = all.filter(|(id, run)| run.state != StateName::Blocked && !is_logged(*id)).collect();
+        runs.sort_unstable_by_key(|(id, _)| Reverse(*id));
+
         let view = |(id, run): (_, &RunEntry)| {
             let duration_ms =
                 ledger.job(id).and_then(|job| Some(job.finished_at?.since(job.attempts.last()?.started_at)));
             Self { time: Time(run.time), state: run.state.as_str(), job: Some(Id(id)), duration_ms }
         };
-        ledger.runs(None).filter(has_had_turn).take(RUNS_SHOWN).map(view).collect()
+        runs.into_iter().take(RUNS_SHOWN).map(view).collect()
     }
 }
 

@@ -7,9 +7,10 @@ use crate::http::request::Request;
 use crate::http::response::HandlerResult;
 use crate::schema;
 use crate::{Api, resources::runs};
+use relais_core::timetable::Timetable;
 use relais_protocol::fields::{Fields, field, of};
 use relais_protocol::record::{Outcome, Record};
-use relais_protocol::schedules::schedule::ScheduleName;
+use relais_protocol::schedules::schedule::{Schedule, ScheduleName};
 use relais_protocol::time::UnixMs;
 use relais_spec::json::{self, Json, Object};
 use relais_workflow::Workflow;
@@ -25,8 +26,8 @@ pub(crate) struct RunBody {
     /// Parameter values. Omitted parameters use their defaults.
     #[schema(value_type = Option<schema::Anything>)]
     params: Values,
-    /// The scheduled time to use for the run. Defaults to now.
-    #[schema(value_type = Option<schema::Time>)]
+    /// The scheduled time to use for the run. Defaults to now. A date such as `2026-12-31` means that day's first
+    /// scheduled time in the workflow's time zone, or the start of the day if it has none.
     time: Option<String>,
 }
 
@@ -74,10 +75,21 @@ impl RunBody {
     }
 }
 
+/// Returns the time that a date stands for, so that a run for that date counts as the day's scheduled run.
+fn time_on(date: &str, schedule: &Schedule) -> Option<UnixMs> {
+    let (start, end) = UnixMs::bounds_of_date(date, &schedule.time_zone)?;
+    let first = Timetable::of(schedule).ok().and_then(|times| times.next_after(UnixMs(start.0.saturating_sub(1))));
+    Some(first.filter(|time| *time <= end).unwrap_or(start))
+}
+
 /// `POST /v1/workflows/{name}:run`.
 pub(crate) async fn run(api: &Api, request: &Request) -> HandlerResult {
-    let (body, wait) = (json::read_optional::<RunBody>(&request.body)?, request.query.wait()?);
-    let workflow = runs::definition(api, &find_current(api, request).await?.schedule.job)?;
+    let (mut body, wait) = (json::read_optional::<RunBody>(&request.body)?, request.query.wait()?);
+    let schedule = find_current(api, request).await?.schedule;
+    let workflow = runs::definition(api, &schedule.job)?;
+    if let Some(time) = body.time.as_deref().and_then(|date| time_on(date, &schedule)) {
+        body.time = Some(time.rfc3339());
+    }
     let started = trigger(api, request, &workflow, body, request.caller.name.clone(), request.key.clone()).await?;
     runs::started(api, started, wait).await
 }

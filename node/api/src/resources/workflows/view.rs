@@ -22,7 +22,7 @@ use serde_json::value::RawValue;
 use utoipa::ToSchema;
 
 /// The fields of a response that a client may send back, although it can't set them.
-const READ_ONLY: [&str; 24] = [
+const READ_ONLY: [&str; 25] = [
     "awaited",
     "passed_over",
     "queues",
@@ -45,6 +45,7 @@ const READ_ONLY: [&str; 24] = [
     "next",
     "runs",
     "backfill_runs",
+    "local_zone",
     "failed_scan",
     "warnings",
 ];
@@ -89,6 +90,8 @@ pub(crate) struct WorkflowView {
     project_deploy: Option<ProjectDeploy>,
     /// The workflow's schedule in plain English.
     times: String,
+    /// The time zone of the workflow's dates.
+    local_zone: String,
     /// The workflows that this workflow's steps call as sub-workflows.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     calls: Vec<String>,
@@ -126,7 +129,7 @@ pub(crate) struct WorkflowView {
     next: Vec<Time>,
     /// The last 20 runs, newest first, excluding backfill runs.
     runs: Vec<RunView>,
-    /// The last 20 backfill runs, if `runs` is empty.
+    /// The last 20 backfill runs, if `runs` has fewer than 20.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     backfill_runs: Vec<RunView>,
     /// The most recent check for new files (`on.files`), if it failed.
@@ -170,8 +173,7 @@ impl WorkflowView {
         let definition = members::of(&text)?;
         let raw = |field: &str| RawValue::from_string((*definition.get(field)?).to_owned()).ok();
         let view = ScheduleView::of(&snapshot, backend.now());
-        let backfill_runs =
-            if view.runs.is_empty() { RunView::last_of_workflow(&backend.ledger(), name.as_str()) } else { Vec::new() };
+        let backfill_runs = RunView::backfills_of(&backend.ledger(), name.as_str(), &view.runs);
 
         let own = schedule.job.fields.links().map(|links| (**links).clone()).unwrap_or_default();
         let naming_it_in = |list: fn(&Links) -> &Vec<String>| -> Vec<String> {
@@ -231,6 +233,7 @@ impl WorkflowView {
             next: view.next,
             runs: view.runs,
             backfill_runs,
+            local_zone: schedule.time_zone.clone(),
             failed_scan: backend.ledger().failed_scan(schedule).map(|scan| FailedScan {
                 job: Id(scan.id),
                 error: scan.error.map(|error| error.message).unwrap_or_default().to_string(),

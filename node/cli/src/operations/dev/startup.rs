@@ -1,5 +1,6 @@
 //! Requests to the nodes while the cluster starts: a join token, and whether the cluster is complete.
 
+use super::plan::NodePlan;
 use crate::access::token::join_token_body;
 use crate::shared::args::ClientOptions;
 use crate::shared::failure::{Failure, one_line};
@@ -55,8 +56,8 @@ pub(super) async fn join_token(options: ClientOptions, needed: bool) -> Result<O
 ///
 /// # Errors
 /// If no node responds.
-pub(super) async fn until_complete(options: ClientOptions, count: usize) -> Result<StartedCluster, Failure> {
-    match poll(options, count).await {
+pub(super) async fn until_complete(options: ClientOptions, members: Vec<NodePlan>) -> Result<StartedCluster, Failure> {
+    match poll(options, &members).await {
         Err(failure) if failure.exit_code() == EXIT_DENIED => {
             let summary = "The nodes are running, but require an API token. Set RELAIS_TOKEN, then run `relais nodes`.";
             Ok(StartedCluster { summary: summary.to_owned(), nodes: Vec::new() })
@@ -65,9 +66,14 @@ pub(super) async fn until_complete(options: ClientOptions, count: usize) -> Resu
     }
 }
 
-async fn poll(options: ClientOptions, count: usize) -> Result<StartedCluster, Failure> {
-    let clients: Vec<Client> =
-        options.addr.iter().map(|address| options.client_of(address.clone())).collect::<Result<_, _>>()?;
+async fn poll(options: ClientOptions, members: &[NodePlan]) -> Result<StartedCluster, Failure> {
+    let count = members.len();
+    let mut clients = Vec::new();
+    for node in members {
+        let address =
+            node.http.to_string().parse().map_err(|_| Failure::Local(format!("{} is not an address", node.http)))?;
+        clients.push((node.name.as_str(), options.client_of(address)?));
+    }
     let start = Instant::now();
     let problem = loop {
         match find_problem(&clients, count).await? {
@@ -87,10 +93,9 @@ async fn poll(options: ClientOptions, count: usize) -> Result<StartedCluster, Fa
 }
 
 /// Asks each node for the state of the cluster. Returns the first problem, or `None` if the cluster is complete.
-async fn find_problem(clients: &[Client], count: usize) -> Result<Option<String>, Failure> {
+async fn find_problem(clients: &[(&str, Client)], count: usize) -> Result<Option<String>, Failure> {
     let mut dispatcher: Option<String> = None;
-    for (index, client) in clients.iter().enumerate() {
-        let name = format!("n{}", index + 1);
+    for (name, client) in clients {
         let cluster: types::Cluster = match client.send(&Request::get("/v1/cluster")).await {
             Ok(response) => response.json()?,
             Err(relais_client::Error::Refused(problem)) if [401, 403].contains(&problem.status) => {

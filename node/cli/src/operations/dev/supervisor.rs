@@ -64,6 +64,7 @@ struct NodeState {
     restart_at: Option<Instant>,
     /// The number of immediate failures in a row.
     immediate_failures: u32,
+    is_removed: bool,
 }
 
 /// The state of all processes together.
@@ -85,6 +86,12 @@ impl Supervisor {
 
     pub(super) fn plan(&self) -> &Plan {
         &self.plan
+    }
+
+    /// Returns the nodes that haven't turned out to be removed from the cluster.
+    pub(super) fn members(&self) -> Vec<NodePlan> {
+        let nodes = self.plan.nodes.iter().zip(&self.nodes);
+        nodes.filter(|(_, state)| !state.is_removed).map(|(node, _)| node.clone()).collect()
     }
 
     /// Tells the supervisor that the cluster has started. From now on, it restarts failed nodes.
@@ -190,7 +197,11 @@ impl Supervisor {
         node.immediate_failures = if immediate { node.immediate_failures + 1 } else { 0 };
         let description = format!("{name} (pid {}) {}", exit.pid, exit.describe());
         let code = exit.status.code();
-        if let (Some(code), false) = (code, self.started) {
+        node.is_removed = code == Some(i32::from(EXIT_REMOVED));
+        if let Some(code) = code
+            && !self.started
+            && !node.is_removed
+        {
             let reason = exit.last_lines.last().map_or("no error was logged", String::as_str);
             return Err(Failure::Local(format!(
                 "{name} exited with code {code} before the cluster started: {reason}; fix this and try again"
@@ -198,7 +209,7 @@ impl Supervisor {
         }
         if code == Some(0) {
             tell!("dev: {description}; the shutdown was requested, so the node won't be restarted");
-        } else if code == Some(i32::from(EXIT_REMOVED)) {
+        } else if node.is_removed {
             tell!("dev: {description}; it was removed from the cluster, so it won't be restarted");
         } else if node.immediate_failures >= MAX_IMMEDIATE_FAILURES {
             tell!(

@@ -34,6 +34,7 @@ export function Lines({ log, goal, needle, wraps, showsTimes }: Props) {
   const reachedGoal = useRef<Goal | null>(null);
   const wantedBlock = useSignal(0);
   const measured = useMemo(() => new Map<number, number>(), [log, wraps, showsTimes]);
+  const lastMeasured = useRef(measured);
   void log.turn.value;
 
   const endLine = log.dropped + log.lines.length;
@@ -75,6 +76,13 @@ export function Lines({ log, goal, needle, wraps, showsTimes }: Props) {
     element.querySelectorAll<HTMLElement>(".log-block").forEach((block, at) => {
       measured.set(from + at, block.offsetHeight);
     });
+
+    // Wrapping changes the height of every line, so the old scroll position would show other lines, or none.
+    if (lastMeasured.current !== measured && !followsEnd.current) {
+      element.scrollTop = heightBetween(firstBlock, Math.max(firstBlock, wantedBlock.value + 1));
+      lastTop.current = element.scrollTop;
+    }
+    lastMeasured.current = measured;
 
     reachedGoal.current = goal;
     const goalLine = newGoal && element.querySelector<HTMLElement>(".goal");
@@ -127,7 +135,10 @@ interface LineProps {
 }
 
 function Line({ log, line, isGoal, needle, showsTime }: LineProps) {
-  const { stream, level, number, attempt, time, text } = line;
+  const { stream, level, number, attempt, time, text, style } = line;
+  const pieces = piecesOf(text, style);
+  const visible = pieces.map((piece) => piece.text).join("");
+  let end = 0;
   const link = `${hrefOfJob(log.job)}?attempt=${attempt}&stream=${log.stream}&line=${number}`;
   return (
     <div class={`log-line ${stream} ${level ? `level-${level}` : ""} ${isGoal ? "goal" : ""}`}>
@@ -144,11 +155,15 @@ function Line({ log, line, isGoal, needle, showsTime }: LineProps) {
       )}
       <span class="log-text">
         {stream === "stderr" && <span class="offscreen">stderr: </span>}
-        {piecesOf(text).map((piece, at) => (
-          <span key={at} class={piece.classes}>
-            {marked(piece.text, needle)}
-          </span>
-        ))}
+        {pieces.map((piece) => {
+          const start = end;
+          end += piece.text.length;
+          return (
+            <span key={start} class={piece.classes}>
+              {marked(piece.text, needle, visible, start)}
+            </span>
+          );
+        })}
       </span>
     </div>
   );

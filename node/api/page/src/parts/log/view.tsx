@@ -10,6 +10,7 @@ import { where } from "../../router";
 import { done } from "../dialogs";
 import { IconButton } from "../icon_button";
 import { type Goal, Lines } from "./lines";
+import { shown } from "../../live/log_text";
 
 const STREAMS: LogStream[] = ["merged", "stdout", "stderr"];
 const STATE_WORDS: Record<LogState, string> = {
@@ -40,7 +41,18 @@ export function LogView({ job, attempts }: Props) {
   const showsTimes = useSignal(false);
   const goal = useSignal<Goal | null>(null);
 
-  const log = useMemo(() => new JobLog(job, attempt.value, stream.value), [job, attempt.value, stream.value]);
+  const latest = attempts.at(-1) ?? 0;
+  const followed = useSignal(latest);
+  const log = useMemo(
+    () => new JobLog(job, attempt.value, stream.value),
+    [job, attempt.value, stream.value, followed.value],
+  );
+  // A log follows automatic retries by itself, but it ends with the job. A manual retry needs a new one.
+  const missesRetry =
+    attempt.value === null && log.state.value === "ended" && latest > Math.max(followed.value, log.attemptShown);
+  useEffect(() => {
+    if (missesRetry) followed.value = latest;
+  }, [missesRetry]);
   useEffect(() => {
     goal.value = null;
     log.start();
@@ -56,7 +68,9 @@ export function LogView({ job, attempts }: Props) {
     ? log.lines.findIndex((line) => line.number === linked.line && line.attempt === (linked.attempt ?? line.attempt))
     : -1;
   useEffect(() => {
-    if (linkedLine >= 0) jumpTo(linkedLine);
+    if (linkedLine < 0) return;
+    jumpTo(linkedLine);
+    document.querySelector(".log")?.scrollIntoView({ block: "center" });
   }, [log, linked.line, linkedLine >= 0]);
 
   const needle = useSignal("");
@@ -64,7 +78,7 @@ export function LogView({ job, attempts }: Props) {
   return (
     <>
       <div class="log-tools">
-        <Search key={`${attempt.value} ${stream.value}`} log={log} needle={needle} onJump={jumpTo} />
+        <Search key={`${attempt.value} ${stream.value} ${followed.value}`} log={log} needle={needle} onJump={jumpTo} />
         <ErrorButtons errors={errors} current={goal.value && goal.value.line - log.dropped} onJump={jumpTo} />
         <span class="grow" />
         <select
@@ -101,7 +115,11 @@ export function LogView({ job, attempts }: Props) {
             icon={TextWrap}
             label="Wrap lines"
             pressed={wraps.value}
-            onClick={() => (wraps.value = !wraps.value)}
+            onClick={() => {
+              wraps.value = !wraps.value;
+              // A new object makes the log jump to the same line again.
+              goal.value &&= { ...goal.value };
+            }}
           />
           <IconButton
             icon={Clock}
@@ -167,7 +185,7 @@ function Search({ log, needle, onJump }: SearchProps) {
     void log.turn.value;
     const wanted = needle.value.toLowerCase();
     if (wanted === "") return [];
-    return log.lines.flatMap((line, place) => (line.text.toLowerCase().includes(wanted) ? [place] : []));
+    return log.lines.flatMap((line, place) => (shown(line.text).toLowerCase().includes(wanted) ? [place] : []));
   });
 
   const total = matches.value.length;

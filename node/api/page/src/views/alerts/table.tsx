@@ -3,7 +3,7 @@
 import { useSignal } from "@preact/signals";
 import { requestJson } from "../../api/client";
 import type { Alert, WorkflowRun } from "../../api/types";
-import { count, gist } from "../../format";
+import { count } from "../../format";
 import { done } from "../../parts/dialogs";
 import { Ago, Badge, DataTable, Prose } from "../../parts/widgets";
 import { may, mayAnswer, mayEverywhere } from "../../rights";
@@ -78,21 +78,31 @@ export function AlertTable({ alerts, groupsMax, rowsMax, onChange }: Props) {
   );
 }
 
-function ApproveButton({ alert, onChange }: { alert: Alert; onChange: () => void }) {
+function AnswerButtons({ alert, onChange }: { alert: Alert; onChange: () => void }) {
   const { work, whole, step, queue, summary } = alert;
   if (work !== "approval" || !whole || !step || !may("run", ...(queue ? [queue] : []))) return null;
 
-  const ask = async () => {
+  const ask = async (verb: "Approve" | "Reject") => {
     const run = await requestJson<WorkflowRun>(`v1/runs/${whole}?without_results=true`);
     const approval = run.steps[step]?.approval;
     if (approval && !mayAnswer(approval)) throw new Error("You aren't an approver for this step.");
-    answer(run, step, "Approve", onChange);
+    answer(run, step, verb, onChange);
     return null;
   };
   return (
-    <button type="button" class="primary" aria-label={`Approve: ${summary}`} onClick={() => void done(ask)}>
-      Approve
-    </button>
+    <>
+      <button
+        type="button"
+        class="primary"
+        aria-label={`Approve: ${summary}`}
+        onClick={() => void done(() => ask("Approve"))}
+      >
+        Approve
+      </button>
+      <button type="button" aria-label={`Reject: ${summary}`} onClick={() => void done(() => ask("Reject"))}>
+        Reject
+      </button>
+    </>
   );
 }
 
@@ -117,16 +127,18 @@ function Group({ alerts, rowsMax, onChange }: Props) {
           <td class="alert-cause">
             <div>
               <Badge word={alert.event} tone={alert.event === "waiting" ? "warn" : "bad"} />{" "}
-              <Prose text={gist(alert.error)} />
+              <Prose text={alert.error.trim().split("\n", 1).join()} />
             </div>
-            {alert.error_line && <small class="mono call error-line">{alert.error_line}</small>}
+            {alert.error_line && !alert.error.startsWith(alert.error_line) && (
+              <small class="mono call error-line">{alert.error_line}</small>
+            )}
           </td>
           <td class="when">
             <Ago at={alert.since} tick={TICK_MS} />
             {alert.count > 1 && <small>{count(alert.count)} times</small>}
           </td>
           <td class="acts">
-            <ApproveButton alert={alert} onChange={onChange} />
+            <AnswerButtons alert={alert} onChange={onChange} />
             {mayChange(alert) && (
               <button
                 type="button"

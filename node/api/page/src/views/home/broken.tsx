@@ -1,18 +1,15 @@
 // What is broken: the alerts, and the trouble for which there is none.
 
-import { useMemo } from "preact/hooks";
-import { now } from "../../api/client";
 import type { FailurePage, Schedule, ServicePage, Workflow } from "../../api/types";
-import { gist, plural } from "../../format";
+import { plural } from "../../format";
 import { useAlerts } from "../../live/alerts";
 import { cluster, nodes, queues } from "../../live/data";
 import { useResource } from "../../live/resource";
-import { Badge, ErrorMessage, Loading, Panel, Prose, useNow } from "../../parts/widgets";
+import { Badge, ErrorMessage, Loading, Panel, Prose } from "../../parts/widgets";
 import { hrefOf } from "../../router";
 import { AlertTable } from "../alerts/table";
 import { needsAttention } from "../schedules/runs";
 import { isTroubled } from "../services/parts";
-import { DAY_MS } from "../workflows/history";
 import { attention, isExplained } from "./attention";
 
 const ALERTS_READ = 100;
@@ -22,7 +19,6 @@ const OTHERS_SHOWN = 20;
 const POLL_MS = 10_000;
 /** The node reads all failed jobs of the day for an answer. */
 const FAILURES_POLL_MS = 30_000;
-const HOUR_MS = 3_600_000;
 
 interface Props {
   workflows: Workflow[] | undefined;
@@ -93,10 +89,8 @@ export function Broken({ workflows, schedules, onChange }: Props) {
 
 /** A single job has an alert only if it has a channel, so the failures of all jobs get one line. */
 function FailedJobs() {
-  const hour = Math.floor(useNow(FAILURES_POLL_MS) / HOUR_MS);
-  const since = useMemo(() => new Date(now() - DAY_MS).toISOString(), [hour]);
   const { value } = useResource<FailurePage>(
-    `v1/jobs:failures?since=${since}&limit=100&consistency=local`,
+    "v1/jobs:failures?since=24h&limit=100&consistency=local",
     ["job.failed", "reset"],
     FAILURES_POLL_MS,
     { debounceMs: 5_000 },
@@ -115,7 +109,7 @@ function FailedJobs() {
       </a>
       <span class="muted clip">
         {groups.length > 1 && "Most common: "}
-        {largest.name}: <Prose text={gist(largest.error)} />
+        {largest.name}: <Prose text={largest.error_line ?? largest.error} />
       </span>
     </p>
   );

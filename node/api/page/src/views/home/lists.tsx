@@ -5,7 +5,8 @@ import { Ago, Badge, Panel, type Tone, useNow } from "../../parts/widgets";
 import { hrefOf } from "../../router";
 import { toneOfRun } from "../schedules/runs";
 import { DAY_MS } from "../workflows/history";
-import type { Work } from "./work";
+import type { PastRun, Work } from "./work";
+import { now } from "../../api/client";
 
 const ROWS = 5;
 const TICK_MS = 10_000;
@@ -14,10 +15,14 @@ const WORST_FIRST: Tone[] = ["bad", "warn", "busy", "calm", "ok"];
 /** Each workflow or schedule counts once, with its latest run, so one that runs each minute does not drown the others. */
 export function LastDay({ work }: { work: Work[] }) {
   const since = useNow(TICK_MS) - DAY_MS;
+  // A run that was started for a future date mustn't hide the outcome of today's.
+  const isDue = (run: PastRun) => Date.parse(run.time) <= now() + TICK_MS;
   const rank = (state: string) => WORST_FIRST.indexOf(toneOfRun(state));
   const latest = work
     .flatMap(({ name, runs }) => {
-      const run = runs.toSorted((a, b) => b.time.localeCompare(a.time) || rank(a.state) - rank(b.state))[0];
+      const run = runs
+        .filter(isDue)
+        .toSorted((a, b) => b.time.localeCompare(a.time) || rank(a.state) - rank(b.state))[0];
       return run && Date.parse(run.time) >= since ? [{ name, ...run }] : [];
     })
     .toSorted((a, b) => rank(a.state) - rank(b.state) || b.time.localeCompare(a.time));

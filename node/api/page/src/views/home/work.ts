@@ -3,6 +3,7 @@
 import type { Run, Schedule, Workflow } from "../../api/types";
 import { hrefOf, hrefOfWorkflow, hrefOfWorkflowRun } from "../../router";
 import { hrefOfRun } from "../schedules/runs";
+import { recentRuns } from "../workflows/history";
 
 export interface PastRun extends Run {
   href: string;
@@ -19,9 +20,10 @@ export interface Work {
 }
 
 export function allWork(workflows: Workflow[], schedules: Schedule[]): Work[] {
-  const ofWorkflows = workflows.map(({ name, runs, backfill_runs, next, times }) => {
+  const ofWorkflows = workflows.map((workflow) => {
+    const { name, next, times } = workflow;
     const href = hrefOfWorkflow(name);
-    const linked = (backfill_runs ?? runs).map((run) => ({
+    const linked = recentRuns(workflow).map((run) => ({
       ...run,
       href: run.job ? hrefOfWorkflowRun(run.job) : href,
     }));

@@ -1,9 +1,7 @@
 // The filter of jobs, which stands in the address. The list, the groups of failures and the search of output share it.
 
 import { computed } from "@preact/signals";
-import { now } from "../../api/client";
 import { STATES } from "../../api/types";
-import { durationMs } from "../../format";
 import { nodes, queueCount, queues } from "../../live/data";
 import { FilterInput } from "../../parts/filter_input";
 import { may } from "../../rights";
@@ -44,17 +42,10 @@ export const query = computed(() =>
   WAYS.some(([view]) => view === where.value.view) ? where.value.query : new URLSearchParams(),
 );
 
-/** The filter as the API takes it: a length of time is counted back from now. */
-export function asked(of: URLSearchParams): URLSearchParams {
-  const made = new URLSearchParams();
-  for (const field of FIELDS) {
-    for (const value of of.getAll(field)) {
-      if (value === "") continue;
-      const back = field === "since" || field === "until" ? durationMs(value) : null;
-      made.append(field, back === null ? value : new Date(now() - back).toISOString());
-    }
-  }
-  return made;
+/** The parameters of the address that the API accepts as a filter. */
+export function asked(address: URLSearchParams): URLSearchParams {
+  const isFilter = ([name, value]: [string, string]) => value !== "" && FIELDS.some((field) => field === name);
+  return new URLSearchParams([...address].filter(isFilter));
 }
 
 export function filteredBeyondState(of: URLSearchParams): boolean {
@@ -139,6 +130,9 @@ export function Filter({ view }: { view: Way }) {
       <label>
         Task
         <FilterInput field="task" placeholder="all" title="The task's full name" />
+      </label>
+      <label>
+        Namespace
         <FilterInput field="namespace" placeholder="all" title="The namespace of tasks and other external jobs" />
       </label>
       <label>
@@ -167,11 +161,13 @@ export function Filter({ view }: { view: Way }) {
           <FilterInput field="group" />
         </label>
       )}
-      {!clean && (
-        <a class="button" href={hrefOf(view, { state: value("state"), pattern: query.value.get("pattern") ?? "" })}>
-          Clear
-        </a>
-      )}
+      {/* It always takes up its space. Otherwise, applying a filter would move the button that is being clicked. */}
+      <a
+        class={clean ? "button invisible" : "button"}
+        href={hrefOf(view, { state: value("state"), pattern: query.value.get("pattern") ?? "" })}
+      >
+        Clear
+      </a>
     </form>
   );
 }

@@ -2,14 +2,15 @@
 
 import { type Signal, useSignal } from "@preact/signals";
 import { useEffect } from "preact/hooks";
-import { requestJson, requestText, RequestError, errorText } from "../../api/client";
+import { fieldErrorText, requestJson, requestText, RequestError, errorText } from "../../api/client";
 import type { SchedulePreview, Problem, Schedule } from "../../api/types";
 import { moment } from "../../format";
 import { members, pretty, Raw, write } from "../../json";
 import { Ago, Loading, Panel, Prose } from "../../parts/widgets";
 import { showNotice } from "../../parts/dialogs";
 import { How, type Parts, What } from "../submit";
-import { BLANK, build, type Form } from "../submit/spec";
+import { BLANK, build, fieldOfPointer, type Form } from "../submit/spec";
+import { buildTemplate, type Original, readTemplate } from "../submit/clone";
 
 const DEBOUNCE_MS = 300;
 /** The pointers of errors that are shown beside their fields. */
@@ -74,7 +75,7 @@ function valuesOf(text: string): Values {
     moveSkipped: known.move_skipped ?? "",
     missed: known.missed,
     overlap: known.overlap,
-    json: jobText(text),
+    json: null,
   };
 }
 
@@ -108,16 +109,36 @@ export function pathOf(name: string, rest = ""): string {
   return `v1/schedules/${encodeURIComponent(name)}${rest}`;
 }
 
-/** The job of a schedule without fields that have no value. */
-function jobText(schedule: string): string {
-  const fields = [...members(members(schedule).get("job") ?? "{}")].filter(([, text]) => text !== "null");
-  return pretty(write(Object.fromEntries(fields.map(([name, text]) => [name, new Raw(text)]))));
+function jobOf(schedule: string): string {
+  return members(schedule).get("job") ?? "{}";
+}
+
+/** Everything that saving the form would overwrite. */
+function settingsText(schedule: string): string {
+  return write(valuesOf(schedule)) + jobOf(schedule);
+}
+
+/** Throws unless the schedule is as the form has read it. `null` means that it must not exist yet. */
+async function requireUnchanged(name: string, opened: string | null): Promise<void> {
+  const current = await requestText(pathOf(name)).catch((error: unknown) => {
+    if (error instanceof RequestError && error.status === 404) return null;
+    throw error;
+  });
+  if ((current && settingsText(current)) === (opened && settingsText(opened))) return;
+
+  if (opened === null)
+    throw new Error(`schedule ${name} already exists; choose another name, or edit the existing schedule`);
+  const what = current === null ? "deleted" : "changed";
+  throw new Error(
+    `Someone ${what} ${name} after you opened this form, so nothing was saved. Close it and start again.`,
+  );
 }
 
 /** Edits the schedule `name`, or a new one. */
-export function ScheduleForm({ name, onClose }: { name: string | null; onClose: (changed: boolean) => void }) {
+export function ScheduleForm({ name, onClose }: { name: string | null; onClose: () => void }) {
   const values = useSignal<Values | null>(name === null ? NEW : null);
   const job = useSignal<Form>(BLANK);
+  const opened = useSignal<{ text: string; job: Original } | null>(null);
   const touched = useSignal<ReadonlySet<string>>(new Set());
   const errors = useSignal<Errors>([]);
   const trouble = useSignal<string | null>(null);
@@ -125,7 +146,11 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
   useEffect(() => {
     if (name === null) return;
     requestText(pathOf(name)).then(
-      (text) => (values.value = valuesOf(text)),
+      (text) => {
+        opened.value = { text, job: readTemplate(jobOf(text)) };
+        job.value = opened.value.job.form;
+        values.value = valuesOf(text);
+      },
       (error: unknown) => (trouble.value = errorText(error)),
     );
   }, [name]);
@@ -139,16 +164,36 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
       </p>
     );
 
-  const built = build(job.value);
+  const built = opened.value === null ? build(job.value) : buildTemplate(opened.value.job, job.value);
   const set = (change: Partial<Values>) => {
     values.value = { ...now, ...change };
     errors.value = [];
   };
+  const jobFieldOf = (pointer: string) =>
+    now.json === null && pointer.startsWith("/job/") ? fieldOfPointer(pointer.slice("/job".length), job.value) : null;
+  /** Shows the errors in the job's fields, and returns whether there are none. */
+  const checkFields = () => {
+    touched.value = new Set(Object.keys(BLANK));
+    const wrong = now.json === null ? Object.keys(built.errors)[0] : undefined;
+    if (wrong !== undefined) document.getElementById(`field-${wrong}`)?.focus();
+    return wrong === undefined;
+  };
+  // A value that the form can't convert would be missing from the JSON, but an empty field loses nothing.
+  const editAsJson = () => {
+    const losesValue = (Object.keys(built.errors) as (keyof Form)[]).some((field) => job.value[field] !== BLANK[field]);
+    if (losesValue) checkFields();
+    else set({ json: pretty(write(built.spec)) });
+  };
   const parts: Parts = {
     now: job.value,
-    change: (field, value) => (job.value = { ...job.peek(), [field]: value }),
+    change: (field, value) => {
+      job.value = { ...job.peek(), [field]: value };
+      errors.value = [];
+    },
     leave: (field) => (touched.value = new Set([...touched.peek(), field])),
-    errorOf: (field) => (touched.value.has(field) ? built.errors[field] : undefined),
+    errorOf: (field) =>
+      errors.value.find((one) => jobFieldOf(one.pointer) === field)?.detail ??
+      (touched.value.has(field) ? built.errors[field] : undefined),
   };
   const field = (key: TextField, label: string, pointer: string, hint: string) => {
     const error = errors.value.find((one) => one.pointer.startsWith(pointer))?.detail;
@@ -164,7 +209,11 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
           aria-invalid={error !== undefined}
           onInput={(event) => set({ [key]: event.currentTarget.value })}
         />
-        {error && <p class="field-error">{error}</p>}
+        {error && (
+          <p class="field-error">
+            <Prose text={error} />
+          </p>
+        )}
       </div>
     );
   };
@@ -183,29 +232,23 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
 
   const save = async (event: Event) => {
     event.preventDefault();
-    touched.value = new Set(Object.keys(BLANK));
-    const wrong = now.json === null ? Object.keys(built.errors)[0] : undefined;
-    if (wrong !== undefined) {
-      document.getElementById(`field-${wrong}`)?.focus();
-      return;
-    }
+    if (!checkFields()) return;
     busy.value = true;
     trouble.value = null;
     try {
       const id = now.name.trim();
       if (id === "") throw new Error("enter a name for the schedule");
-      if (name === null && (await exists(id)))
-        throw new Error(`schedule ${id} already exists; choose another name, or edit the existing schedule`);
+      await requireUnchanged(id, opened.value?.text ?? null);
       const spec = now.json === null ? built.spec : new Raw(now.json);
       const saved = await requestJson<Schedule>(pathOf(id), { method: "PUT", body: { ...settingsOf(now), job: spec } });
-      showNotice([`Saved ${id}.`, ...(saved.warnings ?? []).map((one) => `${one.pointer}: ${one.detail}`)].join(" "));
-      onClose(true);
+      showNotice([`Saved ${id}.`, ...(saved.warnings ?? []).map(fieldErrorText)].join(" "));
+      onClose();
     } catch (error) {
       const found = error instanceof RequestError ? (error.problem?.errors ?? []) : [];
       errors.value = found;
       const rest = found
-        .filter((one) => !PLACED.some((pointer) => one.pointer.startsWith(pointer)))
-        .map((one) => `${one.pointer}: ${one.detail}`);
+        .filter((one) => !PLACED.some((pointer) => one.pointer.startsWith(pointer)) && !jobFieldOf(one.pointer))
+        .map(fieldErrorText);
       trouble.value = found.length === 0 ? errorText(error) : rest.join("; ") || null;
     }
     busy.value = false;
@@ -258,7 +301,7 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
               title="Job"
               id="what"
               side={
-                <button type="button" onClick={() => set({ json: pretty(write(built.spec)) })}>
+                <button type="button" onClick={editAsJson}>
                   Edit as JSON
                 </button>
               }
@@ -293,11 +336,11 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
           <Preview times={timesOf(now)} errors={errors} />
           {trouble.value && (
             <p class="field-error" role="alert">
-              {trouble.value}
+              <Prose text={trouble.value} />
             </p>
           )}
           <div class="buttons">
-            <button type="button" onClick={() => onClose(false)}>
+            <button type="button" onClick={onClose}>
               {" "}
               Cancel{" "}
             </button>
@@ -309,16 +352,6 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
       </div>
     </form>
   );
-}
-
-async function exists(name: string): Promise<boolean> {
-  try {
-    await requestJson(pathOf(name));
-    return true;
-  } catch (error) {
-    if (error instanceof RequestError && error.status === 404) return false;
-    throw error;
-  }
 }
 
 /** When the schedule would run, and what is wrong with the expression. */

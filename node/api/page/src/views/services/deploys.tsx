@@ -20,10 +20,16 @@ export function Deploys({ of, onChange }: { of: Service; onChange: () => void })
   if (value.value === null)
     return error.value === null ? <Loading what="deploys" /> : <ErrorMessage what={error.value} onAgain={again} />;
 
-  const rollBack = (to: number) =>
+  const rollBack = ({ number: to, definition }: Deploy) => {
+    const count = (definition as { count?: unknown } | null)?.count ?? 1;
     confirmed({
       title: `Roll ${of.name} back to deploy ${to}?`,
-      body: <p>This restores the earlier definition and replaces the instances one at a time.</p>,
+      body: (
+        <p>
+          This restores the earlier definition and replaces the instances one at a time.
+          {count !== of.count && ` It also changes their number from ${of.count} to ${count}.`}
+        </p>
+      ),
       verb: "Roll back",
       act: async () => {
         await requestJson(`v1/services/${of.name}:rollback`, { method: "POST", body: { to } });
@@ -32,6 +38,7 @@ export function Deploys({ of, onChange }: { of: Service; onChange: () => void })
         return `${of.name} is rolling back.`;
       },
     });
+  };
   const isCurrent = (deploy: Deploy) => deploy.number === of.deploy?.number || deploy.number === of.deploy?.restores;
   const mayRollBack = may("submit", of.queue ?? "default");
 
@@ -49,7 +56,7 @@ export function Deploys({ of, onChange }: { of: Service; onChange: () => void })
             <Ago at={deploy.started_at} />
           </span>
           {deploy.state === "succeeded" && !isCurrent(deploy) && mayRollBack && (
-            <button type="button" onClick={() => rollBack(deploy.number)}>
+            <button type="button" onClick={() => rollBack(deploy)}>
               Roll back to {deploy.number}
             </button>
           )}

@@ -6,6 +6,7 @@ import { confirmed } from "../../parts/dialogs";
 import { Lacks } from "../../parts/lacks";
 import { Badge, type Tone } from "../../parts/widgets";
 import { may } from "../../rights";
+import { plural } from "../../format";
 
 /** Not each change of an instance is an event of its service. */
 export const POLL_MS = 2_000;
@@ -56,7 +57,33 @@ function LastDeploy({ of }: { of: Service }) {
   );
 }
 
-export function Actions({ of: { name, queue = "default", status }, onChange }: { of: Service; onChange: () => void }) {
+function scale({ name, count }: Service, onChange: () => void): void {
+  let wanted = String(count);
+  confirmed({
+    title: `Scale ${name}?`,
+    body: (
+      <label>
+        Number of instances
+        <input
+          type="number"
+          min={1}
+          required
+          defaultValue={wanted}
+          onInput={(event) => (wanted = event.currentTarget.value)}
+        />
+      </label>
+    ),
+    verb: "Scale",
+    act: async () => {
+      await requestJson(`v1/services/${name}`, { method: "PATCH", body: { count: Number(wanted) } });
+      onChange();
+      return `Scaling ${name} to ${plural(Number(wanted), "instance")}.`;
+    },
+  });
+}
+
+export function Actions({ of, onChange }: { of: Service; onChange: () => void }) {
+  const { name, queue = "default", status } = of;
   if (!may("operate", queue)) return null;
 
   const button = (verb: keyof typeof EFFECTS) => {
@@ -84,6 +111,11 @@ export function Actions({ of: { name, queue = "default", status }, onChange }: {
     button("Start")
   ) : (
     <>
+      {typeof of.count === "number" && (
+        <button type="button" aria-label={`Scale ${name}`} onClick={() => scale(of, onChange)}>
+          Scale…
+        </button>
+      )}
       {button("Restart")}
       {button("Stop")}
     </>

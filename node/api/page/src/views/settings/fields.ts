@@ -6,6 +6,8 @@ export interface Field {
   required?: boolean;
   /** A `secret` is chosen from the stored ones. A list of values is a choice, whose first value is the default. */
   input?: "secret" | "number" | "lines" | string[];
+  /** A text field that also accepts a reference such as `{"secret": "name"}`. */
+  acceptsSecret?: boolean;
   example?: string;
 }
 
@@ -15,7 +17,7 @@ export interface DefinitionType {
 }
 
 const HOST: Field = { name: "host", label: "Host", required: true };
-const USER: Field = { name: "user", label: "User" };
+const USER: Field = { name: "user", label: "User", acceptsSecret: true };
 const PASSWORD: Field = { name: "password", label: "Password", input: "secret" };
 const BUCKET: Field = { name: "bucket", label: "Bucket", required: true };
 const PREFIX: Field = { name: "path", label: "Path" };
@@ -23,7 +25,7 @@ const ENDPOINT: Field = { name: "endpoint", label: "Endpoint" };
 const CA: Field = { name: "ca", label: "Certificate authority (PEM)", input: "lines" };
 const WEBHOOK_URL: Field = { name: "url", label: "Webhook URL", input: "secret", required: true };
 const ACCESS_KEY: Field[] = [
-  { name: "access_key_id", label: "Access key ID" },
+  { name: "access_key_id", label: "Access key ID", acceptsSecret: true },
   { name: "secret_access_key", label: "Secret access key", input: "secret" },
 ];
 
@@ -119,7 +121,7 @@ export const TYPES: Record<"connections" | "channels", Record<string, Definition
     webhook: {
       label: "Webhook",
       fields: [
-        { name: "url", label: "URL", required: true },
+        { name: "url", label: "URL", required: true, acceptsSecret: true },
         { name: "secret", label: "Signing key", input: "secret" },
       ],
     },

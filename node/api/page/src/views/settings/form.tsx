@@ -8,55 +8,16 @@ import { Dialog, showNotice } from "../../parts/dialogs";
 import { ErrorMessage, Prose } from "../../parts/widgets";
 import { type Field, TYPES } from "./fields";
 import { test } from "./tests";
+import type { ComponentProps } from "preact";
+import { editedSettings, queuesOf, requireVersion, secretOf, settingsOf, textOf } from "./saving";
 
 export type DefinitionTab = "secrets" | "connections" | "channels";
 
 const POLL_MS = 10_000;
 
-/** What the API reports about a definition, as opposed to what can be set. */
-const REPORTED = ["name", "version", "updated_at", "last_used_at", "last_used_by", "used_by", "warnings", "lacks"];
-
-/** The generated type only lists the fields that all definitions share. */
-function settingsOf(existing: Definition | undefined): Record<string, unknown> {
-  return { ...existing };
-}
-
-/** Returns a field's value as the form shows it, or `null` if its input can't represent the value. */
-function textOf({ name, input }: Field, existing: Definition | undefined): string | null {
-  const value = settingsOf(existing)[name] ?? "";
-  if (Array.isArray(value)) return value.join(", ");
-  if (typeof value !== "object") return String(value);
-
-  const { secret, ...rest } = value as { secret?: string };
-  return input === "secret" && secret !== undefined && Object.keys(rest).length === 0 ? secret : null;
-}
-
-/** `PUT` replaces the whole definition, so the settings that the form doesn't show are sent back unchanged. */
-function hiddenSettings(existing: Definition | undefined, shown: Field[]): Record<string, unknown> {
-  const isHidden = (name: string) => !REPORTED.includes(name) && !shown.some((field) => field.name === name);
-  return Object.fromEntries(Object.entries(settingsOf(existing)).filter(([name]) => isHidden(name)));
-}
-
-function specOf(fields: Field[], given: FormData): Record<string, unknown> {
-  const spec: Record<string, unknown> = {};
-  for (const { name, input } of fields) {
-    const text = String(given.get(name) ?? "").trim();
-    if (text === "") continue;
-    if (input === "secret") spec[name] = { secret: text };
-    else spec[name] = input === "number" ? Number(text) : text;
-  }
-  return spec;
-}
-
-/** A line break after a password is an accident. A key with several lines may need its last one. */
-function secretOf(given: FormData): string {
-  return String(given.get("value")).replace(/^(.*)\n+$/, "$1");
-}
-
-/** The API's `PUT` would replace an existing definition without asking. */
-async function requireNew(tab: DefinitionTab, name: string): Promise<void> {
-  const page = await requestJson<Record<DefinitionTab, Definition[]>>(`v1/${tab}`);
-  if (page[tab].some((one) => one.name === name)) throw new Error(`\`${name}\` already exists. Choose another name.`);
+/** Not a password input, which would strip the line breaks from a private key. */
+export function SecretInput(attributes: ComponentProps<"textarea">) {
+  return <textarea class="concealed" required rows={1} autoComplete="off" spellcheck={false} {...attributes} />;
 }
 
 interface Props {
@@ -67,12 +28,13 @@ interface Props {
 
 export function DefinitionForm({ tab, existing, onClose }: Props) {
   const types = tab === "secrets" ? {} : TYPES[tab];
-  const type = useSignal(String(settingsOf(existing)["type"] ?? Object.keys(types)[0] ?? ""));
-  const fields = types[type.value]?.fields.filter((field) => textOf(field, existing) !== null) ?? [];
+  const stored = settingsOf(existing);
+  const type = useSignal(String(stored["type"] ?? Object.keys(types)[0] ?? ""));
+  const fields = types[type.value]?.fields ?? [];
   const secrets = useResource<SecretPage>("v1/secrets", [], POLL_MS).value.value?.secrets ?? [];
 
   /** After a test, the definition exists, and the form can correct it. */
-  const savedName = useSignal(existing?.name ?? null);
+  const saved = useSignal(existing ?? null);
   const isBusy = useSignal(false);
   const success = useSignal("");
   const error = useSignal("");
@@ -80,25 +42,24 @@ export function DefinitionForm({ tab, existing, onClose }: Props) {
   const save = async (given: FormData): Promise<Definition> => {
     const name = String(given.get(":name"));
     const path = `v1/${tab}/${encodeURIComponent(name)}`;
-    const queues = String(given.get(":queues")).match(/[^\s,]+/g) ?? undefined;
-    const settings = { ...hiddenSettings(existing, fields), type: type.value, ...specOf(fields, given) };
-    const spec = tab === "secrets" ? { value: secretOf(given) } : settings;
+    const queues = queuesOf(String(given.get(":queues")), Boolean(saved.value?.queues.length));
+    const settings = { ...editedSettings(stored, fields, given), type: type.value };
+    const spec = tab === "secrets" ? { value: secretOf(String(given.get("value"))) } : settings;
 
-    if (savedName.value === null) await requireNew(tab, name);
-    const saved = await requestJson<Definition>(path, { method: "PUT", body: { ...spec, queues } });
-    savedName.value = name;
-    return saved;
+    await requireVersion(tab, name, saved.value?.version ?? null);
+    saved.value = await requestJson<Definition>(path, { method: "PUT", body: { ...spec, queues } });
+    return saved.value;
   };
   const submit = async (event: SubmitEvent) => {
     event.preventDefault();
     const wantsTest = event.submitter?.dataset["test"] !== undefined;
     [isBusy.value, success.value, error.value] = [true, "", ""];
     try {
-      const saved = await save(new FormData(event.currentTarget as HTMLFormElement));
+      const definition = await save(new FormData(event.currentTarget as HTMLFormElement));
       if (wantsTest) {
-        success.value = await test(tab, saved);
+        success.value = await test(tab, definition);
       } else {
-        showNotice(`Saved ${saved.name}.`);
+        showNotice(`Saved ${definition.name}.`);
         onClose();
       }
     } catch (thrown) {
@@ -117,14 +78,14 @@ export function DefinitionForm({ tab, existing, onClose }: Props) {
               name=":name"
               defaultValue={existing?.name}
               required
-              readOnly={savedName.value !== null}
+              readOnly={saved.value !== null}
               autoComplete="off"
             />
           </label>
           {tab === "secrets" ? (
             <label>
               Value
-              <textarea name="value" class="concealed" required rows={1} autoComplete="off" spellcheck={false} />
+              <SecretInput name="value" />
             </label>
           ) : (
             <label>
@@ -147,7 +108,7 @@ export function DefinitionForm({ tab, existing, onClose }: Props) {
               <span>
                 {field.label} {!field.required && <span class="muted">(optional)</span>}
               </span>
-              <Input field={field} secrets={secrets} value={textOf(field, existing) ?? ""} />
+              <Input field={field} secrets={secrets} value={textOf(field, stored)} />
             </label>
           ))}
           <label>
@@ -158,11 +119,16 @@ export function DefinitionForm({ tab, existing, onClose }: Props) {
             <small>Only jobs in these queues can use it.</small>
           </label>
         </div>
+        <datalist id="secret-references">
+          {secrets.map(({ name }) => (
+            <option key={name} value={JSON.stringify({ secret: name })} />
+          ))}
+        </datalist>
         {error.value && <ErrorMessage what={error.value} />}
         <p role="status">{isBusy.value ? "Working…" : <Prose text={success.value} />}</p>
         <div class="buttons">
           <button type="button" onClick={onClose}>
-            {savedName.value === null ? "Cancel" : "Close"}
+            {saved.value === null ? "Cancel" : "Close"}
           </button>
           {tab !== "secrets" && (
             <button data-test disabled={isBusy.value}>
@@ -184,7 +150,7 @@ interface InputProps {
   value: string;
 }
 
-function Input({ field: { name, required, input, example }, secrets, value }: InputProps) {
+function Input({ field: { name, required, input, example, acceptsSecret }, secrets, value }: InputProps) {
   const selected = useSignal(value);
   if (input === "lines") return <textarea name={name} rows={1} defaultValue={value} />;
   if (input === undefined || input === "number")
@@ -194,6 +160,7 @@ function Input({ field: { name, required, input, example }, secrets, value }: In
         type={(input ?? "text") as "text"}
         required={required}
         placeholder={example}
+        list={acceptsSecret ? "secret-references" : undefined}
         defaultValue={value}
       />
     );

@@ -1,8 +1,10 @@
 // Tests a stored connection or channel. Each test returns a message, or throws the reason why it failed.
 
 import { now, requestJson } from "../../api/client";
-import type { AlertPage, ChannelTest, Definition, GroupSubmitted, Job } from "../../api/types";
+import type { AlertPage, ChannelTest, Definition, GroupSubmitted, Job, Queue } from "../../api/types";
 import { plural } from "../../format";
+import { cluster, readQueues } from "../../live/data";
+import { matchesQueue } from "../../rights";
 
 /** A node that has no free slot for this long fails the test. */
 const START_LIMIT_MS = 30_000;
@@ -18,13 +20,28 @@ async function testChannel({ name }: Definition): Promise<string> {
   return `Sent a test message to ${name}.`;
 }
 
+/** Prefers a queue that exists and isn't paused, because submitting to any other name creates that queue. */
+function queueFor(patterns: string[], known: Queue[]): string {
+  const isAllowed = (queue: string) =>
+    patterns.length === 0 || patterns.some((pattern) => matchesQueue(pattern, queue));
+  const names = (paused: boolean) => known.filter((one) => one.paused === paused).map((one) => one.name);
+  const usable = names(true).includes("default") ? names(false) : ["default", ...names(false)];
+  return [...usable, ...names(true)].find(isAllowed) ?? patterns[0]?.replace("*", "test") ?? "default";
+}
+
 /** Runs a job on each node that should see the connection, as `relais connections test` does. */
 async function testConnection({ name, queues }: Definition): Promise<string> {
+  const known = await readQueues();
+  const queue = queueFor(queues, known.queues);
+  const isClusterPaused = cluster.peek()?.paused;
+  if (isClusterPaused || known.queues.some((one) => one.name === queue && one.paused))
+    throw new Error(`${name} can't be tested while ${isClusterPaused ? "the cluster" : `queue ${queue}`} is paused.`);
+
   const spec = {
     kind: "copy",
     payload: { test: name },
     name: `test of ${name}`,
-    queue: queues.includes("default") ? "default" : (queues[0]?.replace("*", "test") ?? "default"),
+    queue,
     placement: "every",
     priority: 100,
     timeout: "1m",
@@ -41,6 +58,8 @@ async function testConnection({ name, queues }: Definition): Promise<string> {
   if (failed[0] !== undefined) {
     // If this fails, the alert is sent, which is the safe outcome.
     await dismissAlerts(group).catch(() => undefined);
+    // A failed test isn't failed work, so it shouldn't be counted on the home page.
+    await requestJson(`v1/jobs:delete?group=${group}`, { method: "POST" }).catch(() => undefined);
     const reason = failed[0].error?.message ?? "the test didn't finish in time";
     throw new Error(`${name} failed on ${failed.length} of ${plural(jobs.length, "node")}: ${reason}`);
   }

@@ -78,3 +78,26 @@ export function buildClone(original: Original, form: Form): Built {
     errors: Object.fromEntries(Object.entries(errors).filter(([name]) => isNew(name as keyof Form))) as Errors,
   };
 }
+
+/** Reads the job of a schedule. Unlike a clone, it keeps all of its fields. */
+export function readTemplate(text: string): Original {
+  const fields = new Map([...members(text)].filter(([, value]) => value !== "null"));
+  return { id: "", form: like(readJob(text)), fields };
+}
+
+/** A schedule's job with the user's changes. `PUT` replaces the whole job, so a removed field is left out. */
+export function buildTemplate(original: Original, form: Form): Built {
+  const { spec, errors } = buildClone(original, form);
+  const withoutNulls = (fields: Fields) =>
+    Object.fromEntries(Object.entries(fields).filter(([, value]) => value !== null));
+  const { merged } = clonedFields(build(form).spec["kind"]);
+  for (const name of merged) {
+    const value = spec[name];
+    if (value && !(value instanceof Raw)) spec[name] = withoutNulls(value as Fields);
+  }
+
+  const keepsKind = form.kind === original.form.kind;
+  const { kept } = clonedFields(build(original.form).spec["kind"]);
+  for (const [name, text] of original.fields) if (keepsKind && !kept.includes(name)) spec[name] = new Raw(text);
+  return { spec: withoutNulls(spec), errors };
+}

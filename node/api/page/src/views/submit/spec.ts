@@ -1,8 +1,7 @@
-// The job spec from the form, and its errors. Pure. The API checks everything again; this shows errors while typing.
+// The job spec from the form, and its errors. Pure. Durations and sizes are left to the API.
 
 import type { ExactJob } from "../../api/types";
 import { type CopyEnd, type CopyPayload, endText, parseEnd } from "../../copy_job";
-import { isDuration } from "../../format";
 import { members, pretty, Raw } from "../../json";
 
 export interface Form {
@@ -211,7 +210,7 @@ function payloadOf(form: Form, errors: Errors): unknown {
   if (form.kind === "copy") return copyOf(form, errors);
   if (form.kind === "noop") {
     const payload: Record<string, unknown> = {};
-    duration(form, "sleep", (text) => (payload["sleep"] = text), errors);
+    if (form.sleep !== "") payload["sleep"] = form.sleep;
     number(form, "failTimes", 0, 65_535, (value) => (payload["fail_times"] = value), errors);
     return payload;
   }
@@ -219,8 +218,8 @@ function payloadOf(form: Form, errors: Errors): unknown {
     JSON.parse(form.payload);
     // As it was typed: JavaScript would change the digits of large numbers.
     return new Raw(form.payload.trim());
-  } catch (error) {
-    errors.payload = `is not valid JSON: ${error instanceof Error ? error.message : ""}`;
+  } catch {
+    errors.payload = "is not valid JSON; check its quotes, commas and brackets";
     return null;
   }
 }
@@ -289,14 +288,14 @@ function commonOf(form: Form, spec: Record<string, unknown>, errors: Errors): vo
   number(form, "priority", 0, 100, (value) => (spec["priority"] = value), errors);
   if (form.start === "delay") {
     if (form.delay === "") errors.delay = "must be a duration, such as 10m";
-    duration(form, "delay", (text) => (spec["delay"] = text), errors);
+    else spec["delay"] = form.delay;
   }
   if (form.start === "at") {
     const at = new Date(form.at);
     if (form.at === "" || Number.isNaN(at.getTime())) errors.at = "is required";
     else spec["run_at"] = at.toISOString();
   }
-  duration(form, "timeout", (text) => (spec["timeout"] = text), errors);
+  if (form.timeout !== "") spec["timeout"] = form.timeout;
   number(form, "attempts", 1, 10_000, (value) => (spec["retry"] = { max_attempts: value }), errors);
   const labels = pairs(form.labels.replaceAll(",", "\n"), "=");
   if (labels.wrong !== null) errors.labels = `“${labels.wrong}” is not key=value`;
@@ -311,22 +310,8 @@ function requiresOf(form: Form, spec: Record<string, unknown>, errors: Errors): 
   number(form, "slots", 1, 10_000, (value) => (requires["slots"] = value), errors);
   if (form.cpu !== "" && !(Number(form.cpu) > 0)) errors.cpu = "must be a number of cores, such as 1.5";
   else if (form.cpu !== "") requires["cpu"] = Number(form.cpu);
-  if (form.memory !== "" && !/^\d+\s?([KMGT]i?B|B)?$/.test(form.memory))
-    errors.memory = "must be a size, such as 512MiB";
-  else if (form.memory !== "") requires["memory"] = form.memory;
+  if (form.memory !== "") requires["memory"] = form.memory;
   if (Object.keys(requires).length > 0) spec["requires"] = requires;
-}
-
-function duration(
-  form: Form,
-  field: "sleep" | "delay" | "timeout",
-  take: (text: string) => void,
-  errors: Errors,
-): void {
-  const text = form[field];
-  if (text === "") return;
-  if (isDuration(text)) take(text);
-  else errors[field] = "must be a duration, such as 90s or 1h30m";
 }
 
 function number(

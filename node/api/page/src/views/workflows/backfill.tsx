@@ -8,7 +8,7 @@ import { confirmed } from "../../parts/dialogs";
 import { ErrorMessage, Panel } from "../../parts/widgets";
 import { go } from "../../router";
 import { Field, valuesOf } from "./form";
-import { Clock, DAY_MS, hrefOfTab, justAfter } from "./history";
+import { dateOf, DAY_MS, hrefOfDates, inZone } from "./history";
 
 /** As in the API, the values of the schedule come before the defaults. */
 function scheduledParams(workflow: Workflow): Record<string, ParamSpec> {
@@ -39,11 +39,8 @@ async function preview(workflow: Workflow, given: FormData): Promise<void> {
   const { runs, left_out } = await send(true);
   const leftOut =
     left_out === 0 ? "" : ` Skipping ${plural(left_out, "scheduled time")} with a successful or active run.`;
-  const first = runs[0];
-  const last = runs.at(-1);
-  if (first === undefined || last === undefined) throw new Error(`There is nothing to run on these dates.${leftOut}`);
+  if (runs.length === 0) throw new Error(`There is nothing to run on these dates.${leftOut}`);
 
-  const clock = new Clock(workflow);
   confirmed({
     title: `Start ${plural(runs.length, "run")}?`,
     body: (
@@ -53,7 +50,7 @@ async function preview(workflow: Workflow, given: FormData): Promise<void> {
         </p>
         <ul class="planned-steps" tabIndex={0} aria-label="Scheduled times">
           {runs.map(({ time }) => (
-            <li key={time}>{clock.minute(time)}</li>
+            <li key={time}>{inZone(time, workflow.local_zone)}</li>
           ))}
         </ul>
       </>
@@ -61,7 +58,7 @@ async function preview(workflow: Workflow, given: FormData): Promise<void> {
     verb: "Start backfill",
     act: async () => {
       const started = await send(false);
-      go(hrefOfTab(workflow.name, "runs", { since: first.time, until: justAfter(last.time) }));
+      go(hrefOfDates(workflow.name, String(body.from), String(body.to)));
       return `Started ${plural(started.runs.length, "run")}.`;
     },
   });
@@ -70,14 +67,13 @@ async function preview(workflow: Workflow, given: FormData): Promise<void> {
 /** Its own fields begin with a colon, which no parameter does. */
 export function BackfillForm({ workflow }: { workflow: Workflow }) {
   const error = useSignal<string | null>(null);
-  const clock = new Clock(workflow);
-  const daysAgo = (days: number) => clock.date(now() - days * DAY_MS);
+  const daysAgo = (days: number) => dateOf(inZone(now() - days * DAY_MS, workflow.local_zone));
   const submit = (form: HTMLFormElement) => {
     error.value = null;
     preview(workflow, new FormData(form)).catch((thrown: unknown) => (error.value = errorText(thrown)));
   };
   return (
-    <Panel title="Run past dates" id="backfill" side={<span class="figure">Dates in {clock.zone}</span>}>
+    <Panel title="Run past dates" id="backfill" side={<span class="figure">Dates in {workflow.local_zone}</span>}>
       <form
         class="run-form"
         onSubmit={(event) => {

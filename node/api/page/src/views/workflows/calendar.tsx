@@ -1,10 +1,10 @@
 // The days of a workflow by month, the latest month first. A day shows the worst state of its runs.
 
 import { now } from "../../api/client";
-import { ENDED, type RunSummary, type Workflow } from "../../api/types";
+import { ENDED, RETRIABLE, type RunSummary, type Workflow } from "../../api/types";
 import { count, plural } from "../../format";
 import { Empty, ErrorMessage, Loading, Panel } from "../../parts/widgets";
-import { Clock, DAY_MS, hrefOfSummary, hrefOfTab, justAfter, monthOf, useHistory } from "./history";
+import { dateOf, DAY_MS, hrefOfDates, hrefOfSummary, inZone, monthOf, useHistory } from "./history";
 
 const POLL_MS = 30_000;
 const RUNS_MAX = 10_000;
@@ -19,16 +19,17 @@ const LEGEND = [
   ["retried", "retried, rerun or marked as done"],
 ];
 
-function lookOf(runs: RunSummary[]): string {
-  const work = (run: RunSummary) => run.time + JSON.stringify(run.params);
-  const successes = new Map(
-    runs
-      .filter((run) => run.state === "succeeded")
-      .reverse()
-      .map((run) => [work(run), run.id]),
+/** Whether a later success, with the same parameters and in the same period, has done a run's work. */
+function isRedone(run: RunSummary, runs: RunSummary[]): boolean {
+  const isInPeriod = (time: string) => time >= run.time && (run.period_end === null || time < run.period_end);
+  const hasSameParams = (other: RunSummary) => JSON.stringify(other.params) === JSON.stringify(run.params);
+  return runs.some(
+    (other) => other.state === "succeeded" && other.id > run.id && isInPeriod(other.time) && hasSameParams(other),
   );
-  // A later success for the same time and parameters has done the work of a run that had not.
-  const counting = runs.filter((run) => !ENDED.has(run.state) || run.id >= (successes.get(work(run)) ?? ""));
+}
+
+function lookOf(runs: RunSummary[]): string {
+  const counting = runs.filter((run) => !RETRIABLE.has(run.state) || !isRedone(run, runs));
   const again = counting.length < runs.length || runs.some((run) => run.round > 0) ? " retried" : "";
 
   if (counting.some((run) => run.state === "failed" || run.state === "expired")) return `bad${again}`;
@@ -39,15 +40,11 @@ function lookOf(runs: RunSummary[]): string {
 function Day({ date, runs }: { date: string; runs: RunSummary[] }) {
   const number = Number(date.slice(8));
   const latest = runs[0];
-  const earliest = runs.at(-1);
-  if (latest === undefined || earliest === undefined) return <span title={`${date}: no run`}>{number}</span>;
+  if (latest === undefined) return <span title={`${date}: no run`}>{number}</span>;
 
   const states = [...new Set(runs.map((run) => run.state))];
   const label = `${number} ${monthOf(date)} ${date.slice(0, 4)}: ${states.map((state) => `${runs.filter((run) => run.state === state).length} ${state}`).join(", ")}`;
-  const href =
-    runs.length === 1
-      ? hrefOfSummary(latest)
-      : hrefOfTab(latest.workflow, "runs", { since: earliest.time, until: justAfter(latest.time) });
+  const href = runs.length === 1 ? hrefOfSummary(latest) : hrefOfDates(latest.workflow, date, date);
   return (
     <a class={`grid-cell ${lookOf(runs)}`} href={href} title={label} aria-label={label}>
       {number}
@@ -108,10 +105,9 @@ export function Calendar({ workflow }: { workflow: Workflow }) {
   const { runs, next_cursor } = value.value;
   if (runs.length === 0) return <Empty title="No runs yet" />;
 
-  const clock = new Clock(workflow);
   const days = new Map<string, RunSummary[]>();
   for (const run of runs) {
-    const date = clock.date(run.time);
+    const date = dateOf(run.local_time);
     if (!days.has(date)) days.set(date, []);
     days.get(date)?.push(run);
   }
@@ -120,7 +116,7 @@ export function Calendar({ workflow }: { workflow: Workflow }) {
   const failed = runs.filter((run) => run.state === "failed").length;
   return (
     <Panel
-      title={`Days in ${clock.zone}`}
+      title={`Days in ${workflow.local_zone}`}
       id="calendar"
       side={
         <span class="figure">
@@ -134,7 +130,7 @@ export function Calendar({ workflow }: { workflow: Workflow }) {
         </p>
       )}
       <ul class="calendar">
-        {monthsOf(dates, clock.date(now())).map((month) => (
+        {monthsOf(dates, dateOf(inZone(now(), workflow.local_zone))).map((month) => (
           <Month key={month} month={month} days={days} />
         ))}
       </ul>

@@ -3,7 +3,7 @@
 import { type Signal, signal } from "@preact/signals";
 import { errorText, requestJson } from "../../api/client";
 import type { ContinuedRun, ContinuedRuns } from "../../api/types";
-import { moment, plural, shortId } from "../../format";
+import { plural, shortId } from "../../format";
 import { confirmed, done } from "../../parts/dialogs";
 import { Prose } from "../../parts/widgets";
 
@@ -32,7 +32,7 @@ function send(selection: Selection, wish: Wish, isDry: boolean): Promise<Continu
 }
 
 function Outcome({ run }: { run: ContinuedRun }) {
-  const name = run.time === null ? shortId(run.id) : moment(run.time);
+  const name = run.workflow === null ? shortId(run.id) : `${run.workflow} for ${run.local_time}`;
   if (run.refusal !== null)
     return (
       <li>
@@ -93,7 +93,8 @@ export function continueMany(selection: Selection, onChange: () => void): void {
   const choose = async (wish: Wish) => {
     plan.value = { wish };
     const answer = await send(selection, wish, true).then(
-      ({ runs }) => ({ runs }),
+      // Somebody stopped a rejected run on purpose, so it is retried only if it was picked by hand.
+      ({ runs }) => ({ runs: runs.filter((run) => Array.isArray(selection) || !run.rejected) }),
       (error: unknown) => ({ error: errorText(error) }),
     );
     if (plan.value.wish === wish) plan.value = { wish, ...answer };

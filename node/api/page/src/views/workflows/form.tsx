@@ -1,11 +1,12 @@
 // The form that starts a run, made from the parameters of its workflow.
 
 import { useSignal } from "@preact/signals";
-import { errorText, requestJson } from "../../api/client";
+import { errorText } from "../../api/client";
 import type { ParamSpec, WorkflowRun } from "../../api/types";
 import { ErrorMessage } from "../../parts/widgets";
 import { go, hrefOfWorkflowRun } from "../../router";
-import type { Clock } from "./history";
+import { dateOf } from "./history";
+import { postOnce } from "../../api/once";
 
 function isNumber({ type }: ParamSpec): boolean {
   return type === "integer" || type === "number";
@@ -133,19 +134,19 @@ export function valuesOf(params: Record<string, ParamSpec>, given: FormData): Re
 export function RunForm({
   path,
   params,
-  clock,
-  pastTime,
+  zone,
+  repeated,
   onCancel,
 }: {
   path: string;
-  clock: Clock;
+  zone: string;
   params: Record<string, ParamSpec>;
-  /** The scheduled time of the run that this one repeats, if that was on another day. */
-  pastTime?: string | undefined;
+  /** The run that this one repeats. */
+  repeated?: Pick<WorkflowRun, "time" | "local_time"> | undefined;
   onCancel?: () => void;
 }) {
-  const pastDate = pastTime && clock.date(pastTime);
-  const timeOn = (date: string) => (date === pastDate ? pastTime : clock.startOf(date));
+  const pastDate = repeated && dateOf(repeated.local_time);
+  const timeOn = (date: string) => (date === pastDate ? repeated?.time : date);
   const error = useSignal<string | null>(null);
   const isBusy = useSignal(false);
   const start = async (form: HTMLFormElement) => {
@@ -154,10 +155,8 @@ export function RunForm({
     const date = String(given.get(":date"));
     isBusy.value = true;
     try {
-      const run = await requestJson<WorkflowRun>(`${path}:run`, {
-        method: "POST",
-        body: { params: valuesOf(params, given), time: date === "" ? undefined : timeOn(date) },
-      });
+      const body = { params: valuesOf(params, given), time: date === "" ? undefined : timeOn(date) };
+      const run = await postOnce<WorkflowRun>(`${path}:run`, body);
       go(hrefOfWorkflowRun(run.id));
     } catch (thrown) {
       error.value = errorText(thrown);
@@ -182,7 +181,10 @@ export function RunForm({
             Run date <span class="muted">(optional)</span>
           </span>
           <input name=":date" type="date" min="1970-01-02" max="9999-12-30" defaultValue={pastDate} />
-          <small>In {clock.zone}. Leave it empty to use the current time.</small>
+          <small>
+            {repeated ? `This date repeats the run for ${repeated.local_time}` : `In ${zone}`}. Leave it empty to use
+            the current time.
+          </small>
         </label>
       </div>
       <div class="buttons">

@@ -1,7 +1,7 @@
 // Reads the history of runs, which also has those of which only a summary is left.
 
 import { requestJson } from "../../api/client";
-import type { RunHistory, RunSummary, Workflow } from "../../api/types";
+import type { Run, RunHistory, RunSummary, Workflow } from "../../api/types";
 import { type Resource, useResource } from "../../live/resource";
 import { hrefOfWorkflow, hrefOfWorkflowRun } from "../../router";
 
@@ -48,42 +48,31 @@ export function justAfter(time: string): string {
   return new Date(Date.parse(time) + 1).toISOString();
 }
 
-/** The dates of a workflow are those of its schedule's zone, as in `run.date` and in backfills. */
-export class Clock {
-  private readonly format: Intl.DateTimeFormat;
-
-  constructor(workflow: Pick<Workflow, "on">) {
-    const on = workflow.on as { schedule?: { time_zone?: string } } | null;
-    // Swedish dates are written like 2026-12-31 23:59.
-    const formatIn = (timeZone: string) =>
-      new Intl.DateTimeFormat("sv-SE", { timeZone, dateStyle: "short", timeStyle: "short" });
-    try {
-      this.format = formatIn(on?.schedule?.time_zone ?? "UTC");
-    } catch {
-      // The node may know zones that the browser does not.
-      this.format = formatIn("UTC");
-    }
+/** Formats a time like the API's `local_time`, such as `2026-12-31 23:59`. Use this only for times that have none. */
+export function inZone(time: string | number, timeZone: string): string {
+  const format = (zone: string) => new Date(time).toLocaleString("sv-SE", { timeZone: zone }).slice(0, 16);
+  try {
+    return format(timeZone);
+  } catch {
+    // The node may know zones that the browser does not.
+    return format("UTC");
   }
+}
 
-  get zone(): string {
-    return this.format.resolvedOptions().timeZone;
-  }
+/** The date part of a local time. */
+export function dateOf(localTime: string): string {
+  return localTime.slice(0, 10);
+}
 
-  minute(time: string | number): string {
-    return this.format.format(new Date(time));
-  }
+/** The Runs tab for a range of dates. The API reads them in the workflow's time zone. */
+export function hrefOfDates(workflow: string, first: string, last: string): string {
+  const until = dateOf(new Date(Date.parse(last) + DAY_MS).toISOString());
+  return hrefOfTab(workflow, "runs", { since: first, until });
+}
 
-  date(time: string | number): string {
-    return this.minute(time).slice(0, 10);
-  }
-
-  /** Returns the first moment of a date, which isn't midnight where the clocks skip it. */
-  startOf(date: string): string {
-    const quarterHourMs = DAY_MS / 96;
-    let time = Date.parse(date) - DAY_MS;
-    while (this.date(time) < date) time += quarterHourMs;
-    return new Date(time).toISOString();
-  }
+/** A workflow's recent runs. The API lists those of backfills separately. */
+export function recentRuns({ runs, backfill_runs = [] }: Workflow): Run[] {
+  return [...runs, ...backfill_runs];
 }
 
 /** `2026-12-31` as `Dec`. */

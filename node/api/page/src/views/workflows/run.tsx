@@ -188,7 +188,7 @@ function Head({ run, shownStep, onChange }: { run: WorkflowRun; shownStep?: RunS
           <StartButton
             workflow={run.workflow}
             label="Run again"
-            time={run.time}
+            earlier={run}
             values={run.params as Record<string, unknown>}
           />
         )}

@@ -114,8 +114,8 @@ function Table({ filter, namesWorkflow }: { filter: URLSearchParams; namesWorkfl
     ROWS,
     POLL_MS,
   );
-  if (error.value !== null) return <ErrorMessage what={error.value} onAgain={again} />;
-  if (value.value === null) return <Loading what="runs" />;
+  const failure = error.value !== null && <ErrorMessage what={error.value} onAgain={again} />;
+  if (value.value === null) return failure || <Loading what="runs" />;
   const { runs, next_cursor } = value.value;
   if (runs.length === 0 && cursors.value.length === 0)
     return (
@@ -126,7 +126,8 @@ function Table({ filter, namesWorkflow }: { filter: URLSearchParams; namesWorkfl
       </Empty>
     );
 
-  const ids = selected.value;
+  // A run that has left the table is no longer selected, because the user can't see it.
+  const ids = selected.value.filter((id) => runs.some((run) => run.id === id && canContinue(run)));
   const toggle = (id: string) => (selected.value = ids.includes(id) ? ids.filter((one) => one !== id) : [...ids, id]);
   const changed = () => {
     selected.value = [];
@@ -138,6 +139,7 @@ function Table({ filter, namesWorkflow }: { filter: URLSearchParams; namesWorkfl
 
   return (
     <>
+      {failure}
       <div class="bar">
         <span class="buttons">
           {ids.length > 0 && (

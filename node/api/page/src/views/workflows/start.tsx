@@ -3,42 +3,42 @@
 import { useSignal } from "@preact/signals";
 import { Pause, Play } from "lucide-preact";
 import { now, requestJson } from "../../api/client";
-import type { ParamSpec, Workflow } from "../../api/types";
-import { Dialog, done } from "../../parts/dialogs";
+import type { ParamSpec, Workflow, WorkflowRun } from "../../api/types";
+import { Dialog, done, onSingleClick } from "../../parts/dialogs";
 import { may } from "../../rights";
 import { RunForm } from "./form";
-import { Clock } from "./history";
+import { dateOf, inZone } from "./history";
 
 interface Props {
   workflow: string;
   label: string;
   /** The parameters of an earlier run, with which the form is filled. */
   values?: Record<string, unknown>;
-  /** The scheduled time of that run. */
-  time?: string;
+  /** That run. */
+  earlier?: Pick<WorkflowRun, "time" | "local_time" | "created_at">;
 }
 
 function pathOf(workflow: string): string {
   return `v1/workflows/${encodeURIComponent(workflow)}`;
 }
 
-export function StartButton({ workflow, label, values = {}, time }: Props) {
-  const form = useSignal<{ params: Record<string, ParamSpec>; clock: Clock; pastTime: string | undefined } | null>(
-    null,
-  );
+export function StartButton({ workflow, label, values = {}, earlier }: Props) {
+  const form = useSignal<{ params: Record<string, ParamSpec>; zone: string; repeated: Props["earlier"] } | null>(null);
   const close = () => (form.value = null);
 
   const open = () =>
     done(async () => {
       const newest = await requestJson<Workflow>(pathOf(workflow));
-      const earlier = new Map(Object.entries(values));
+      const earlierValues = new Map(Object.entries(values));
       const filled = Object.entries(newest.params ?? {}).map(([name, param]) => [
         name,
-        { ...param, default: earlier.get(name) ?? param.default },
+        { ...param, default: earlierValues.get(name) ?? param.default },
       ]);
-      const clock = new Clock(newest);
-      const isToday = time === undefined || clock.date(time) === clock.date(now());
-      form.value = { params: Object.fromEntries(filled), clock, pastTime: isToday ? undefined : time };
+      const zone = newest.local_zone;
+      // A run that was started for "now" earlier today has no time of its own to repeat.
+      const isForNow =
+        earlier?.time === earlier?.created_at && earlier?.local_time.startsWith(dateOf(inZone(now(), zone)));
+      form.value = { params: Object.fromEntries(filled), zone, repeated: isForNow ? undefined : earlier };
       return null;
     });
 
@@ -74,7 +74,7 @@ export function PauseButton({
       return `${verb}d ${name}.`;
     });
   return (
-    <button type="button" aria-label={`${verb} ${name}`} onClick={toggle}>
+    <button type="button" aria-label={`${verb} ${name}`} onClick={onSingleClick(toggle)}>
       {paused ? <Play /> : <Pause />} {verb}
     </button>
   );

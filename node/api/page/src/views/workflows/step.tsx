@@ -1,5 +1,6 @@
 // One step of a run: why it ended as it did, its output, result and files, and what a person can do about it.
 
+import { useSignal } from "@preact/signals";
 import { type Attempt, ENDED, type RunStep, type WorkflowRun } from "../../api/types";
 import { bytes, count, moment, plural, span } from "../../format";
 import { OutputOf, useJobOnly } from "../../parts/job_output";
@@ -8,6 +9,7 @@ import { Result } from "../../parts/values";
 import { Badge, ErrorMessage, Prose } from "../../parts/widgets";
 import { may, mayAnswer } from "../../rights";
 import { hrefOf, hrefOfJob } from "../../router";
+import { CopiedRange } from "../job/copied_range";
 import { startNow } from "../job/waiting";
 import { answer } from "./answer";
 import { Children } from "./children";
@@ -40,6 +42,7 @@ export function StepPanel(props: Props) {
         <Actions {...props} />
       </header>
       {step.approval && <p class="job-title">{step.approval.text}</p>}
+      {step.kind === "approval" && step.state === "succeeded" && step.job && !step.marked_done && <Approver id={step.job} />}
       {step.marked_done && (
         <p class="warning">
           This step didn't succeed on its own. {step.marked_done.by ?? "Someone"} marked it as done at{" "}
@@ -58,7 +61,7 @@ export function StepPanel(props: Props) {
           {step.group && <a href={hrefOf("jobs", { group: step.group })}>Show all items</a>}
         </p>
       )}
-      {hasOutput && step.job ? <Work key={step.job} id={step.job} step={step} /> : <Figures step={step} />}
+      {hasOutput && step.job ? <Rounds key={step.job} latest={step.job} step={step} /> : <Figures step={step} />}
       {step.kind === "workflow" && <Children parent={run.id} name={name} step={step} />}
       {files}
       {!files && step.approval && <p class="note">You don't have permission to see this run's files.</p>}
@@ -135,6 +138,43 @@ function Figures({ step, attempt }: { step: RunStep; attempt?: Attempt }) {
   );
 }
 
+function Approver({ id }: { id: string }) {
+  const job = useJobOnly(id).value.value;
+  if (job === null) return null;
+
+  const { by, comment } = (job.result ?? {}) as { by?: string | null; comment?: string | null };
+  return (
+    <p id="approver">
+      Approved {by && <>by <b>{by}</b> </>}at {moment(job.finished_at)}
+      {comment && `: ${comment}`}
+    </p>
+  );
+}
+
+/** Each retry of a run gives the step a new job, with its own output. */
+function Rounds({ latest, step }: { latest: string; step: RunStep }) {
+  const chosen = useSignal(latest);
+  const earlier = step.earlier_jobs ?? [];
+  return (
+    <>
+      {earlier.length > 0 && (
+        <label class="inline">
+          Output from{" "}
+          <select value={chosen.value} onChange={(event) => (chosen.value = event.currentTarget.value)}>
+            <option value={latest}>the latest try</option>
+            {earlier.map((id, at) => (
+              <option key={id} value={id}>
+                earlier try {at + 1}
+              </option>
+            ))}
+          </select>
+        </label>
+      )}
+      <Work key={chosen.value} id={chosen.value} step={step} />
+    </>
+  );
+}
+
 /** What the job of a step has used, printed and returned. */
 function Work({ id, step }: { id: string; step: RunStep }) {
   const { value, error, again } = useJobOnly(id);
@@ -152,6 +192,7 @@ function Work({ id, step }: { id: string; step: RunStep }) {
   return (
     <>
       <Figures step={step} attempt={job.attempts.at(-1)} />
+      {job.kind === "copy" && job.state === "succeeded" && <CopiedRange result={job.result} />}
       {isQuery && result}
       <OutputOf job={job} />
       {!isQuery && result}

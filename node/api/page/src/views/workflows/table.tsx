@@ -5,9 +5,10 @@ import { Lacks } from "../../parts/lacks";
 import { Ago, Badge, DataTable } from "../../parts/widgets";
 import { may } from "../../rights";
 import { hrefOfWorkflow } from "../../router";
-import { STATUS_TONE, Strip } from "../schedules/runs";
+import { PLACES, STATUS_TONE, Strip } from "../schedules/runs";
 import { Links } from "./links";
 import { PauseButton, StartButton } from "./start";
+import { recentRuns } from "./history";
 
 const TICK_MS = 5_000;
 
@@ -51,7 +52,7 @@ function Row({ row, onChange }: { row: Workflow; onChange: () => void }) {
         <Lacks of={row} />
       </td>
       <td class="schedule-runs">
-        <Strip row={{ ...row, runs: row.backfill_runs ?? row.runs }} href={hrefOfWorkflow(row.name)} />
+        <Strip row={{ ...row, runs: recentRuns(row).slice(0, PLACES) }} href={hrefOfWorkflow(row.name)} />
       </td>
       <td class="when">
         <Ago at={row.last_success_at} tick={TICK_MS} />

@@ -7,7 +7,7 @@ import { Legend, type LegendEntry } from "../../parts/legend";
 import { Empty, ErrorMessage, Loading, Panel } from "../../parts/widgets";
 import { go } from "../../router";
 import { growth, median } from "./durations";
-import { Clock, hrefOfSummary, useHistory } from "./history";
+import { dateOf, hrefOfSummary, useHistory } from "./history";
 import { stepNames, stepOf } from "./steps";
 
 const POLL_MS = 60_000;
@@ -59,7 +59,7 @@ export function TrendLine({ samples, pointed }: { samples: Sample[]; pointed?: n
   );
 }
 
-function Trend({ runs, step, clock }: { runs: RunSummary[]; step?: string; clock: Clock }) {
+function Trend({ runs, step }: { runs: RunSummary[]; step?: string }) {
   const pointed = useSignal<number | null>(null);
   const samples = samplesOf(runs, step);
   const durations = durationsOf(samples);
@@ -97,7 +97,7 @@ function Trend({ runs, step, clock }: { runs: RunSummary[]; step?: string; clock
       </div>
       <small>
         {sample
-          ? `${clock.minute(sample.run.time)}: ${sample.hasFailed ? "failed" : span(sample.ms)}`
+          ? `${sample.run.local_time}: ${sample.hasFailed ? "failed" : span(sample.ms)}`
           : figures + (failures > 0 ? ` · ${failures} failed` : "")}
       </small>
     </li>
@@ -122,7 +122,6 @@ export function Trends({ workflow }: { workflow: Workflow }) {
   const last = runs.at(-1);
   if (first === undefined || last === undefined) return <Empty title="No finished runs yet" />;
 
-  const clock = new Clock(workflow);
   const range = (
     <label class="inline">
       Last
@@ -136,11 +135,11 @@ export function Trends({ workflow }: { workflow: Workflow }) {
     </label>
   );
   return (
-    <Panel title={`Durations from ${clock.date(first.time)} to ${clock.date(last.time)}`} id="trends" side={range}>
+    <Panel title={`Durations from ${dateOf(first.local_time)} to ${dateOf(last.local_time)}`} id="trends" side={range}>
       <ul class="trends">
-        <Trend runs={runs} clock={clock} />
+        <Trend runs={runs} />
         {stepNames(workflow, runs).map((name) => (
-          <Trend key={name} runs={runs} step={name} clock={clock} />
+          <Trend key={name} runs={runs} step={name} />
         ))}
       </ul>
       <Legend entries={LEGEND} symbolClass="trend-line" />

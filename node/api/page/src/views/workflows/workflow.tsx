@@ -12,13 +12,14 @@ import { BackfillForm } from "./backfill";
 import { Calendar } from "./calendar";
 import { CursorsView } from "./cursors";
 import { Grid } from "./grid";
-import { hrefOfTab } from "./history";
+import { hrefOfTab, recentRuns } from "./history";
 import { Links } from "./links";
 import { Plan } from "./plan";
 import { RunsView } from "./runs";
 import { Versions } from "./source";
 import { PauseButton, StartButton } from "./start";
 import { Trends } from "./trends";
+import { silence } from "../alerts/actions";
 
 const POLL_MS = 3_000;
 const TABS = ["grid", "graph", "runs", "calendar", "trends", "cursors", "source", "backfill"] as const;
@@ -32,7 +33,7 @@ export function WorkflowView({ name }: { name: string }) {
   const { queues = [] } = workflow;
   const mayRun = may("run", ...queues);
   const tabs = TABS.filter((one) => one !== "backfill" || mayRun);
-  const hasRun = (workflow.backfill_runs ?? workflow.runs).length > 0;
+  const hasRun = recentRuns(workflow).length > 0;
   const tab = tabs.find((one) => one === where.value.query.get("tab")) ?? (hasRun ? "grid" : "graph");
   return (
     <>
@@ -57,6 +58,11 @@ export function WorkflowView({ name }: { name: string }) {
           </a>
           {mayRun && <StartButton workflow={name} label="Start" />}
           <PauseButton workflow={workflow} onChange={again} />
+          {workflow.channels.length > 0 && may("operate", ...queues) && (
+            <button type="button" onClick={() => silence(`workflow/${name}`, again)}>
+              Silence…
+            </button>
+          )}
         </div>
       </div>
       {workflow.failed_scan && (

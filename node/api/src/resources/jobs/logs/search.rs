@@ -100,7 +100,7 @@ pub(crate) async fn search(api: &Api, request: &Request) -> HandlerResult {
 
 fn scope(api: &Api, request: &Request, freshness: Freshness) -> Result<Scope, Problem> {
     let ledger = api.backend.ledger();
-    let filter = crate::resources::jobs::filter(request, &ledger, &NodeNames::of(&ledger))?;
+    let filter = crate::resources::jobs::filter(api, request, &ledger, &NodeNames::of(&ledger))?;
     let workflow = request.query.one("workflow")?.map(str::to_owned);
     if filter.queue.as_ref().is_some_and(|queue| !request.caller.may_use(queue)) {
         return Err(queue_access::refused(&request.caller));
