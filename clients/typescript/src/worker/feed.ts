@@ -1,7 +1,8 @@
 // Leases jobs for the pool, and reports on them.
 //
-// Reports are sent in one request at a time, which also asks for enough jobs to fill the pool. While there is nothing to
-// report, a second request long-polls for jobs.
+// Reports are sent in one request at a time, which also asks for jobs unless a long poll is open. There are up to two long
+// polls, each for half of the pool. One is then still open when the next jobs are submitted, which lets the cluster store
+// and lease them in a single commit.
 
 import { randomUUID } from "node:crypto";
 import type * as api from "../api.ts";
@@ -33,6 +34,14 @@ export interface FeedOptions {
   leaseMs: number;
 }
 
+/** One request for jobs at a time. */
+interface Lane {
+  /** Changes only after a response, so that the next request recovers the jobs in a lost one. */
+  key: string;
+  /** How many jobs the open request asks for, or 0 if there is none. */
+  asked: number;
+}
+
 type Answer = Omit<api.LeaseBatchAnswer, "leases"> & { leases: Lease[] };
 
 export class Feed {
@@ -47,9 +56,10 @@ export class Feed {
   readonly #attempts = new Map<string, Attempt>();
   readonly #version: Record<string, string>;
   readonly #ask: api.LeaseAsk;
-  /** Changes only after a response, so that the next request recovers the jobs in a lost one. */
-  #askKey = randomUUID();
-  #isAsking = false;
+  readonly #lanes: Lane[] = [
+    { key: randomUUID(), asked: 0 },
+    { key: randomUUID(), asked: 0 },
+  ];
   #isReporting = false;
   #isCutOff = false;
   #pausedUntil = 0;
@@ -75,7 +85,11 @@ export class Feed {
   /** Returns whether no request is open, and all leases with unsent reports have ended. */
   isIdle(time: number): boolean {
     const isExpired = (attempt: Attempt): boolean => time > attempt.renewedAt + this.#options.leaseMs;
-    return !this.#isAsking && !this.#isReporting && this.#attempts.values().every(isExpired);
+    return this.#asked === 0 && !this.#isReporting && this.#attempts.values().every(isExpired);
+  }
+
+  get #asked(): number {
+    return this.#lanes.reduce((sum, lane) => sum + lane.asked, 0);
   }
 
   step(time: number): void {
@@ -84,7 +98,17 @@ export class Feed {
 
     // After an outage, a poll that overtook the waiting results could lease their jobs again.
     const hasLateResults = this.#isCutOff && this.#attempts.values().some((attempt) => attempt.end);
-    if (!this.#isAsking && !hasLateResults && this.#pool.room(time) > 0) void this.#exchange([], [], time);
+    while (!hasLateResults && this.#wanted(time) > 0) void this.#exchange([], [], this.#wanted(time), time);
+  }
+
+  /** Returns how many jobs another request may ask for. */
+  #wanted(time: number): number {
+    const half = Math.min(Math.ceil(this.#pool.capacity / 2), LEASES_MAX);
+    const room = this.#pool.room(time) - this.#asked;
+    if (this.#asked === 0) return Math.min(room, half);
+
+    const isWorthSecondRequest = room >= half && this.#lanes.some((lane) => lane.asked === 0);
+    return isWorthSecondRequest ? half : 0;
   }
 
   #report(time: number): void {
@@ -103,7 +127,7 @@ export class Feed {
       reports.push(...own);
       texts.push(...ownTexts);
     }
-    if (reports.length > 0) void this.#exchange(reports, texts, time);
+    if (reports.length > 0) void this.#exchange(reports, texts, this.#asked === 0 ? this.#wanted(time) : 0, time);
   }
 
   #encode({ attempt, action, body }: Report): string {
@@ -112,30 +136,29 @@ export class Feed {
     return JSON.stringify({ lease_id: attempt.id, ...report });
   }
 
-  async #exchange(reports: Report[], texts: string[], sentAt: number): Promise<void> {
-    const max = this.#isAsking ? 0 : Math.min(this.#pool.room(sentAt), LEASES_MAX);
-    const asks = max > 0;
+  async #exchange(reports: Report[], texts: string[], max: number, sentAt: number): Promise<void> {
+    const lane = max > 0 ? this.#lanes.find(({ asked }) => asked === 0) : undefined;
     const waitMs = this.isAccepted && reports.length === 0 ? POLL_MS : 0;
-    const ask = asks ? { ...this.#ask, max, wait: `${waitMs}ms` } : null;
+    const ask = lane ? { ...this.#ask, max, wait: `${waitMs}ms` } : null;
     const request = {
       body: `{"reports":[${texts.join(",")}],"lease":${JSON.stringify(ask)}}`,
-      key: asks ? this.#askKey : undefined,
+      key: lane?.key,
       // A frozen node must be abandoned in time to renew the leases on another one.
       limitMs: waitMs + Math.min(RESPONSE_MS, Math.max(2000, this.#options.leaseMs / 3)),
     };
 
-    if (asks) this.#isAsking = true;
+    if (lane) lane.asked = max;
     if (reports.length > 0) this.#isReporting = true;
     const answer = await this.transport
       .sendOnce<Answer>("POST", "leases:batch", request)
       .catch((error: Error) => error);
-    if (asks) this.#isAsking = false;
+    if (lane) lane.asked = 0;
     if (reports.length > 0) this.#isReporting = false;
 
     if (answer instanceof Error) {
       this.#onFailure(answer, reports, request.body.length);
     } else {
-      if (asks) this.#askKey = randomUUID();
+      if (lane) lane.key = randomUUID();
       this.#onAnswer(answer, reports, sentAt);
     }
     this.#onChange();

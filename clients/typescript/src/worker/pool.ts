@@ -54,10 +54,14 @@ export class Pool implements Listener {
     return this.#regular.filter((process) => process.isReady).length >= this.#options.processes;
   }
 
+  get capacity(): number {
+    return this.#options.concurrency * this.#options.processes;
+  }
+
   /** Returns how many more jobs could start now. */
   room(time: number): number {
-    const { concurrency, processes } = this.#options;
-    let unused = concurrency * processes;
+    const { concurrency } = this.#options;
+    let unused = this.capacity;
     let available = 0;
     for (const process of this.processes) {
       unused -= process.attempts.size;

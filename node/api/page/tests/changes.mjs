@@ -21,7 +21,11 @@ async function selectionFollowsTheList({ page, send, open, button, dialog }) {
 
   await page.getByText("1 job deleted").waitFor();
   const { jobs } = await send("GET", "/v1/jobs?queue=flaky");
-  assert.deepEqual(jobs.map((job) => job.id), [healing.id], `only ${hopeless.id} is gone`);
+  assert.deepEqual(
+    jobs.map((job) => job.id),
+    [healing.id],
+    `only ${hopeless.id} is gone`,
+  );
 }
 
 async function bulkActionsKeepToTheirJobs({ page, send, open, button }) {
@@ -35,7 +39,10 @@ async function bulkActionsKeepToTheirJobs({ page, send, open, button }) {
   await button("Cancel 1 job").click();
   await page.getByText("1 job cancelled").waitFor();
   const { jobs } = await send("GET", "/v1/jobs?queue=mail");
-  assert.deepEqual(jobs.map((job) => `${job.name} ${job.state}`), ["unseen queued", "seen cancelled"]);
+  assert.deepEqual(
+    jobs.map((job) => `${job.name} ${job.state}`),
+    ["unseen queued", "seen cancelled"],
+  );
 }
 
 async function scrolledRowsStayLive({ page, send, open }) {
@@ -152,7 +159,10 @@ async function lostResponsesStartNothingTwice({ page, send, open, button, dialog
 
   // The API, not the browser, turns the date into that day's scheduled time.
   const { runs } = await send("GET", "/v1/runs:history?workflow=tokyo");
-  assert.deepEqual(runs.map((run) => run.local_time), ["2021-01-04 02:30 Asia/Tokyo"]);
+  assert.deepEqual(
+    runs.map((run) => run.local_time),
+    ["2021-01-04 02:30 Asia/Tokyo"],
+  );
 }
 
 async function logsShowVisibleText({ page, send, open, button }) {

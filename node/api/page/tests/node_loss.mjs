@@ -36,7 +36,8 @@ export async function nodeLoss(given) {
     });
     const own = given.nodes.find((node) => node.name !== dispatcher);
     const opened = [];
-    for (const view of views.splice(0, PAGES_PER_KILL)) opened.push({ view, ...(await open(given, new URL(view, own.url))) });
+    for (const view of views.splice(0, PAGES_PER_KILL))
+      opened.push({ view, ...(await open(given, new URL(view, own.url))) });
 
     // What somebody has typed is worth more than a live view, so an edited form stays.
     const typing = opened.find(({ view }) => view === "submit");

@@ -42,7 +42,9 @@ export function StepPanel(props: Props) {
         <Actions {...props} />
       </header>
       {step.approval && <p class="job-title">{step.approval.text}</p>}
-      {step.kind === "approval" && step.state === "succeeded" && step.job && !step.marked_done && <Approver id={step.job} />}
+      {step.kind === "approval" && step.state === "succeeded" && step.job && !step.marked_done && (
+        <Approver id={step.job} />
+      )}
       {step.marked_done && (
         <p class="warning">
           This step didn't succeed on its own. {step.marked_done.by ?? "Someone"} marked it as done at{" "}
@@ -145,7 +147,13 @@ function Approver({ id }: { id: string }) {
   const { by, comment } = (job.result ?? {}) as { by?: string | null; comment?: string | null };
   return (
     <p id="approver">
-      Approved {by && <>by <b>{by}</b> </>}at {moment(job.finished_at)}
+      Approved{" "}
+      {by && (
+        <>
+          by <b>{by}</b>{" "}
+        </>
+      )}
+      at {moment(job.finished_at)}
       {comment && `: ${comment}`}
     </p>
   );
