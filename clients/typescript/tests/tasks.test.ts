@@ -19,7 +19,7 @@ describe("tasks on a real node", { concurrency: true }, () => {
     const numbers = Array.from({ length: 300 }, (_, number) => number);
     const results = Promise.all(numbers.map((number) => resultOf(shop.echo.submit({ number }))));
 
-    await assert.rejects(shop.echo.submit(1, { priority: 500 }), { status: 422, message: /priority/ });
+    await assert.rejects(shop.echo.submit(1, { priority: 500 }), { status: 400, message: /priority/ });
     await assert.rejects(shop.echo.submit("😀".slice(0, 1)), /cut inside an emoji/);
     assert.deepEqual(
       await results,

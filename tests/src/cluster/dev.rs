@@ -15,6 +15,7 @@ pub struct Dev {
     /// The HTTP address of each node.
     pub addresses: Vec<SocketAddr>,
     directory: PathBuf,
+    command: Command,
     process: Child,
 }
 
@@ -30,7 +31,14 @@ impl Dev {
         command.args(["--http", &addresses[0].to_string(), "--listen", &quic.to_string()]);
         command.current_dir(directory).env_remove("RELAIS_TOKEN").stdin(Stdio::null()).stdout(Stdio::piped());
         command.stderr(File::create(directory.join("dev.log")).expect("a log file"));
-        Self { addresses, directory: directory.to_owned(), process: command.spawn().expect("the binary runs") }
+        let process = command.spawn().expect("the binary runs");
+        Self { addresses, directory: directory.to_owned(), command, process }
+    }
+
+    /// Presses Ctrl-C, and runs the same command again.
+    pub fn restart(&mut self) {
+        self.interrupt();
+        self.process = self.command.spawn().expect("the binary runs");
     }
 
     pub fn await_ready(&mut self) {

@@ -275,6 +275,23 @@ fn a_good_config_file_is_explained_and_a_wrong_key_refused() {
     assert!(text(&refused.stderr).contains("line 1: unknown field `slotz`"), "{}", text(&refused.stderr));
 }
 
+#[test]
+fn dev_starts_again_after_one_of_its_nodes_was_removed() {
+    let _turn = TestPermit::shared();
+    let folder = tempfile::tempdir().expect("a folder");
+    let mut dev = Dev::spawn(folder.path(), 4, &[]);
+    dev.await_ready();
+    let address = dev.addresses[0];
+    let status_of = |method: &str| Some(Http::new(address, LIMIT).send(method, "/v1/nodes/n4", &[], b"").ok()?.status);
+    until("the removal", LIMIT, || status_of("DELETE").filter(|status| *status < 300 || *status == 404));
+    until("the node to be gone", LIMIT, || status_of("GET").filter(|status| *status == 404));
+
+    dev.restart();
+    dev.await_ready();
+    let cluster = Http::new(address, LIMIT).send("GET", "/v1/cluster", &[], b"").expect("the cluster answers").json();
+    assert_eq!(cluster["nodes"]["online"], 3);
+}
+
 /// The first token is created while `dev` still waits for its nodes. `dev` has no token and must continue without.
 #[test]
 fn dev_continues_when_a_token_is_created_during_its_start() {

@@ -156,7 +156,9 @@ export class Feed {
     if (reports.length > 0) this.#isReporting = false;
 
     if (answer instanceof Error) {
-      this.#onFailure(answer, reports, request.body.length);
+      // This lane goes first next time, because its key may have jobs to recover.
+      if (lane === this.#lanes[1]) this.#lanes.reverse();
+      if (!this.#retriesWithoutQueues(answer, ask)) this.#onFailure(answer, reports, request.body.length);
     } else {
       if (lane) lane.key = randomUUID();
       this.#onAnswer(answer, reports, sentAt);
@@ -220,15 +222,18 @@ export class Feed {
     attempt.finish(failure(REJECTED, message, { retryable: false }));
   }
 
+  /** A token may allow only some of the declared queues. Without a list, the cluster uses the token's queues. */
+  #retriesWithoutQueues(error: Error, ask: api.LeaseAsk | null): boolean {
+    const isForbidden = error instanceof RequestError && error.problem?.status === 403;
+    if (!isForbidden || !ask?.queues || this.#options.queues.length > 0) return false;
+
+    this.#ask.queues = undefined;
+    return true;
+  }
+
   #onFailure(error: Error, reports: Report[], chars: number): void {
     const status = error instanceof RequestError ? error.status : undefined;
     const isFromNode = error instanceof RequestError && error.problem !== undefined;
-    if (isFromNode && status === 403 && this.#options.queues.length === 0 && this.#ask.queues) {
-      // The token allows only some of the declared queues. Without a list, the cluster uses the token's queues.
-      this.#ask.queues = undefined;
-      return;
-    }
-
     const isTemporary = error instanceof UnreachableError || status === 429 || (status ?? 0) >= 500;
     const isFatal = this.isAccepted ? isFromNode && (status === 401 || status === 403) : !isTemporary;
     if (isFatal) this.error ??= error;

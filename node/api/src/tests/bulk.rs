@@ -26,6 +26,24 @@ async fn only_matching_jobs_are_changed() {
 }
 
 #[actix_web::test]
+async fn ids_limit_an_action_to_the_jobs_of_its_dry_run() {
+    let server = TestServer::with_slots(0);
+    server.job(NOOP).await;
+    let preview = server.post("/v1/jobs:cancel?since=1h&dry_run=true&with_ids=true", "").await.json();
+    server.job(NOOP).await;
+
+    assert_eq!(server.post("/v1/jobs:cancel", r#"{"ids": []}"#).await.json()["changed"], 0);
+    server.post("/v1/jobs:cancel", r#"{"ids": ["0123"]}"#).await.problem(400);
+    let body = json!({"ids": preview["ids"]}).to_string();
+    assert_eq!(server.post("/v1/jobs:cancel?since=1h", &body).await.json()["changed"], 1);
+    assert_eq!(server.get("/v1/jobs?state=cancelled").await.json()["jobs"][0]["id"], preview["ids"][0]);
+
+    // A Unix timestamp mustn't be read as an age in seconds.
+    server.post("/v1/jobs:cancel?since=1700000000", "").await.problem(400);
+    assert_eq!(server.post("/v1/jobs:cancel?until=1h", "").await.json()["matched"], 0);
+}
+
+#[actix_web::test]
 async fn a_missing_filter_is_an_error() {
     let server = TestServer::with_slots(0);
     server.job(NOOP).await;

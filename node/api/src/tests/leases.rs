@@ -250,7 +250,7 @@ async fn one_request_renews_ends_and_takes_leases() {
         report(0, "complete", json!({"result": 7})),
         report(1, "fail", json!({"delay": "soon"})),
         report(2, "heartbeat", Value::Null),
-        report(3, "fail", json!({"delay": "1h"})),
+        report(3, "fail", json!({"delay": 3600})),
         report(4, "release", json!({"delay": "2h"})),
         report(0, "fail", json!({})),
     ];
