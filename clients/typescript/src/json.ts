@@ -42,7 +42,7 @@ export function checkJson(value: unknown, name: string, allowClasses: boolean): 
   const loss = findLoss(value, allowClasses, 0);
   if (!loss) return;
 
-  const path = loss.path.length > 200 ? `${loss.path.slice(0, 200)}…` : loss.path;
+  const path = loss.path.length > 60 ? `${loss.path.slice(0, 60)}…` : loss.path;
   throw new TypeError(
     `${name}${path} is ${loss.what}, which JSON can't preserve; use strings, numbers or plain objects`,
   );

@@ -4,6 +4,7 @@ import { existsSync, mkdtempDisposableSync, readFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
+import type { Job } from "../src/index.ts";
 
 export const CLI = join(import.meta.dirname, "../src/cli.ts");
 
@@ -37,4 +38,10 @@ export function runNode(args: string[], env: Record<string, string> = {}) {
       resolve({ code: error?.code ?? 0, text: stdout + stderr });
     });
   });
+}
+
+/** Leaves out the attempts that a worker returned without starting them, as it does on a very busy machine. */
+export async function outcomesOf(job: Job) {
+  const { attempts } = await job.info();
+  return attempts.map(({ outcome }) => outcome ?? "running").filter((outcome) => outcome !== "cancelled");
 }

@@ -6,7 +6,7 @@ import { text } from "node:stream/consumers";
 import { after, test } from "node:test";
 import { startNode } from "../src/testing.ts";
 import { echo, repeat } from "./apps/shop.ts";
-import { app } from "./helpers.ts";
+import { app, outcomesOf } from "./helpers.ts";
 
 const node = await startNode();
 after(() => node.stop());
@@ -53,7 +53,7 @@ test("a job in a lost response still runs once, and a lost report is repeated", 
     lose = pattern;
     const job = await echo.submit("once");
     assert.equal(await job.result(), "once");
-    assert.equal((await job.info()).attempts.length, 1);
+    assert.deepEqual(await outcomesOf(job), ["succeeded"]);
   }
 });
 

@@ -5,7 +5,7 @@ import { JobFailedError, Relais, RequestError } from "../src/index.ts";
 import { startNode } from "../src/testing.ts";
 import * as shop from "./apps/shop.ts";
 import { exporter, traced } from "./apps/traced.ts";
-import { app, CLI, linesOf, runNode, temporaryDirectory, until } from "./helpers.ts";
+import { app, CLI, linesOf, outcomesOf, runNode, temporaryDirectory, until } from "./helpers.ts";
 
 const node = await startNode();
 const directory = temporaryDirectory();
@@ -63,7 +63,7 @@ describe("tasks on a real node", { concurrency: true }, () => {
 
     const failed = await shop.moody.submit("final");
     await assert.rejects(failed.result(), /no such customer/);
-    assert.equal((await failed.info()).attempts.length, 1);
+    assert.deepEqual(await outcomesOf(failed), ["failed"]);
   });
 
   test("a result that JSON can't hold fails the job without a retry", async () => {
@@ -76,7 +76,7 @@ describe("tasks on a real node", { concurrency: true }, () => {
     ] as const) {
       const job = await shop.oddResult.submit(kind);
       await assert.rejects(job.result(), message);
-      assert.equal((await job.info()).attempts.length, 1);
+      assert.deepEqual(await outcomesOf(job), ["failed"]);
     }
   });
 
@@ -85,9 +85,8 @@ describe("tasks on a real node", { concurrency: true }, () => {
     await assert.rejects(shop.invoice.submit({ due: "soon" }), /input\.due/);
 
     const unfit = await shop.relais.remote<string>("invoice").submit("from newer code");
-    await until("the refusal", async () => (await unfit.info()).attempts[0]?.outcome);
-    assert.equal((await unfit.info()).state, "queued");
-    assert.match(await unfit.output(), /waiting for another worker/);
+    await until("the refusal", async () => (await unfit.output()).includes("waiting for another worker"));
+    await until("the release", async () => (await unfit.info()).state === "queued");
   });
 
   test("a 64-bit integer from another language isn't rounded", async () => {

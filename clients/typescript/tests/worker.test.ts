@@ -5,8 +5,8 @@ import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { after, describe, test } from "node:test";
 import { startNode } from "../src/testing.ts";
-import { convert, crash, forgetAwait, late, spin, wait } from "./apps/trouble.ts";
-import { app, CLI, isAlive, linesOf, runNode, temporaryDirectory, until } from "./helpers.ts";
+import { convert, crash, forgetAwait, late, pipe, spin, wait } from "./apps/trouble.ts";
+import { app, CLI, isAlive, linesOf, outcomesOf, runNode, temporaryDirectory, until } from "./helpers.ts";
 
 const node = await startNode();
 const directory = temporaryDirectory();
@@ -51,11 +51,45 @@ describe("workers", { concurrency: 3 }, () => {
 
     await until("a new process", async () => (await (await neighbour()).finish()) !== other.pid);
     await (await late.submit(2000, { queue })).result();
-    assert.deepEqual([(await culprit.info()).attempt, isAlive(subprocess)], [1, true]);
+    assert.deepEqual([await outcomesOf(culprit), isAlive(subprocess)], [["running"], true]);
 
     assert.equal(await other.finish(), other.pid);
     await culprit.result();
-    assert.deepEqual([(await culprit.info()).attempts[0]?.outcome, isAlive(subprocess)], ["timed_out", false]);
+    assert.deepEqual([await outcomesOf(culprit), isAlive(subprocess)], [["timed_out", "succeeded"], false]);
+  });
+
+  test("jobs that wait behind a blocking or crashing handler go back to the queue untouched", async () => {
+    for (const first of [
+      (queue: string) => spin.submit(newFile(), { queue }),
+      (queue: string) => crash.submit(undefined, { queue }),
+    ]) {
+      // Both jobs are queued before the worker starts, so that it gets them together.
+      const queue = randomUUID();
+      await first(queue);
+      const second = await late.submit(0, { queue, atMostOnce: true, timeout: "1m" });
+      await node.startWorker(app("trouble.ts"), "--queue", queue);
+
+      await until("the release", async () => (await second.info()).attempts[0]?.outcome);
+      await node.startWorker(app("trouble.ts"), "--queue", queue);
+      assert.equal(await second.result(), "done");
+    }
+  });
+
+  test("a cancelled job ends only when the rest of its pipeline is dead, and otherwise at once", async () => {
+    const { queue, neighbour } = await start("--grace", "3s");
+    const cancel = async (script: string) => {
+      const file = newFile();
+      const job = await pipe.submit({ file, script }, { queue });
+      const pid = await firstPid(file);
+      await job.cancel();
+      await assert.rejects(job.result(), { state: "cancelled" });
+      assert(!isAlive(pid));
+    };
+
+    const other = await neighbour();
+    await cancel('echo $$ > "$1"; exec sleep 600');
+    assert.equal(await other.finish(), other.pid);
+    await cancel(`sh -c 'echo $$ > "$0"; exec sleep 600' "$1" | cat`);
   });
 
   test("a handler that finishes its work within the grace period succeeds", async () => {

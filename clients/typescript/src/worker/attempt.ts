@@ -41,8 +41,9 @@ export class Attempt {
   readonly timeoutMs: number;
   readonly output = new Output();
   news: News = {};
-  /** Set when the handler starts. */
-  timeoutAt = Infinity;
+  /** Set when the job is sent to a process, which never starts it after this time. */
+  startBy = Infinity;
+  startedAt = Infinity;
   stop: Stop | undefined;
   end: End | undefined;
   reportedAt: number;
@@ -64,6 +65,10 @@ export class Attempt {
 
   toString(): string {
     return `job ${this.job.id} (${this.job.requires.task})`;
+  }
+
+  get hasStarted(): boolean {
+    return this.startedAt < Infinity;
   }
 
   /** How many earlier attempts were lost together with their process. */

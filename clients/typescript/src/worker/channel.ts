@@ -26,7 +26,7 @@ export interface Order {
   lease: string;
   job: LeasedJob;
   /** After this time, the job is returned instead of started. */
-  startBy: number | undefined;
+  startBy: number;
 }
 
 export type ToProcess =
@@ -42,7 +42,7 @@ export type FromProcess =
   | { type: "output"; lease: string; stream: Stream; text: string }
   | { type: "news"; lease: string; news: News }
   | { type: "end"; lease: string; end: End }
-  | { type: "returned"; lease: string }
+  | { type: "starting" | "returned"; lease: string }
   | { type: "uncaught"; lease: string | undefined; end: End };
 
 export class Channel<Sent, Received> {
@@ -66,6 +66,11 @@ export class Channel<Sent, Received> {
   /** Messages from the same tick share one write. */
   send(message: Sent): void {
     if (this.#unsent.push(JSON.stringify(message)) === 1) process.nextTick(() => this.flush());
+  }
+
+  /** Whether the other process can read everything that was sent, even if this one blocks now. */
+  get isDrained(): boolean {
+    return this.#unsent.length === 0 && this.#socket.writableLength === 0;
   }
 
   flush(): void {

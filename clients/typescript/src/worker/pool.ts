@@ -12,8 +12,11 @@ import { now } from "./clock.ts";
 import { log } from "./log.ts";
 import { TaskProcess, type Listener } from "./process.ts";
 
-/** If the event loop stays blocked for this long after a grace period, the other handlers can't finish either. */
-const BLOCKED_LIMIT_MS = 10_000;
+/**
+ * A blocked event loop can't show whether the stopped handler or a healthy one is blocking it. The process is killed only
+ * after this many grace periods, which is five minutes by default.
+ */
+const BLOCKED_GRACE_PERIODS = 60;
 /** Limits the memory that retired processes hold, as a multiple of the regular number of processes. */
 const GENERATIONS_MAX = 4;
 /** Each crash leaves the culprit with a sixth of its neighbours. Of 100 jobs, it is alone on its third rerun. */
@@ -40,6 +43,7 @@ export class Pool implements Listener {
   readonly #onChange: () => void;
   #failedStarts = 0;
   #startAt = 0;
+  #lastTickAt = 0;
 
   constructor(options: PoolOptions, onChange: () => void) {
     this.#options = options;
@@ -113,9 +117,14 @@ export class Pool implements Listener {
 
   tick(time: number): void {
     for (const process of this.processes) {
-      for (const attempt of process.attempts.values()) this.#checkDeadlines(attempt, time);
+      for (const attempt of process.attempts.values()) {
+        // All messages from before the previous tick have been read, so such a job can no longer start.
+        if (!attempt.hasStarted && this.#lastTickAt > attempt.startBy) this.#finish(process, attempt, RELEASE);
+        else this.#checkDeadlines(attempt, time);
+      }
       this.#supervise(process, time);
     }
+    this.#lastTickAt = time;
     if (this.isDraining || time < this.#startAt) return;
 
     const regular = this.#regular;
@@ -125,7 +134,7 @@ export class Pool implements Listener {
   }
 
   #checkDeadlines(attempt: Attempt, time: number): void {
-    if (time >= attempt.timeoutAt) {
+    if (time >= attempt.startedAt + attempt.timeoutMs) {
       // The cluster records any retryable failure after the deadline as a timeout.
       const reason = "the job reached its timeout";
       this.stop(attempt, reason, failure("TimeoutError", reason), "TimeoutError");
@@ -145,11 +154,11 @@ export class Pool implements Listener {
 
     const overdue = attempts.filter(({ stop }) => stop && time >= stop.overdueAt);
     if (overdue.length === 0) return;
-    if (!process.isRetired) log("WARNING", `${overdue[0]} ignores its signal, so its process will be replaced`);
+    if (!process.isRetired) log("WARNING", `${overdue[0]} hasn't stopped in time, so its process will be replaced`);
     process.isRetired = true;
 
     const overdueSince = Math.min(...overdue.map(({ stop }) => stop!.overdueAt));
-    const isBlocked = time - Math.max(process.aliveAt, overdueSince) > BLOCKED_LIMIT_MS;
+    const isBlocked = time - Math.max(process.aliveAt, overdueSince) > BLOCKED_GRACE_PERIODS * this.#options.graceMs;
     if (overdue.length === attempts.length || isBlocked) process.kill();
   }
 
@@ -191,6 +200,8 @@ export class Pool implements Listener {
         return attempt.output.write(message.stream, message.text);
       case "news":
         return void Object.assign(attempt.news, message.news);
+      case "starting":
+        return void (attempt.startedAt = now());
       case "returned":
         return this.#finish(process, attempt, RELEASE);
       case "end": {
@@ -212,10 +223,11 @@ export class Pool implements Listener {
     if (!wasExpected && this.manifest) log("WARNING", `a task process ${how}`);
     if (!wasExpected && !process.isReady) this.#noteFailedStart(time);
 
+    const started = attempts.filter((attempt) => attempt.hasStarted);
     // With several handlers in the process, nobody knows which one is to blame, so none of them uses up a retry.
-    const crash = failure(PROCESS_DIED, `the task's process ${how}`, { lost: attempts.length > 1 });
+    const crash = failure(PROCESS_DIED, `the task's process ${how}`, { lost: started.length > 1 });
     for (const attempt of attempts) {
-      if (!process.isReady) this.#finish(process, attempt, RELEASE);
+      if (!attempt.hasStarted) this.#finish(process, attempt, RELEASE);
       else if (attempt.stop) this.#finish(process, attempt, attempt.stop.end);
       else this.#finish(process, attempt, time >= attempt.killAt ? attempt.interruption(LEASE_ENDED) : crash);
     }

@@ -12,7 +12,7 @@ const RUNNER = join(import.meta.dirname, `runner${extname(import.meta.filename)}
 const EXIT_MS = 5000;
 /** A process that has been silent for this long has a blocked event loop. */
 const BLOCKED_AFTER_MS = 1000;
-/** If a job with a timeout has to wait this long for a blocked event loop, it goes back to the queue. */
+/** If a job has to wait this long for a blocked event loop, it goes back to the queue. */
 const START_WITHIN_MS = 1000;
 
 export interface Listener {
@@ -67,11 +67,9 @@ export class TaskProcess {
   }
 
   start(attempt: Attempt, time: number): void {
-    attempt.timeoutAt = time + attempt.timeoutMs;
+    attempt.startBy = time + START_WITHIN_MS;
     if (attempt.killAt < this.#watchdogAt) this.setWatchdog(attempt.killAt);
-
-    const startBy = attempt.timeoutMs < Infinity ? time + START_WITHIN_MS : undefined;
-    this.send({ type: "run", lease: attempt.id, job: attempt.job, startBy });
+    this.send({ type: "run", lease: attempt.id, job: attempt.job, startBy: attempt.startBy });
   }
 
   /** Lets handlers submit jobs even if the configured node is down. */

@@ -1,6 +1,8 @@
 // The main program of a task process: imports the application, and runs the jobs that the worker sends.
 
 import { AsyncLocalStorage } from "node:async_hooks";
+import type { ChildProcess } from "node:child_process";
+import { subscribe } from "node:diagnostics_channel";
 import { Socket } from "node:net";
 import { extname } from "node:path";
 import { inspect } from "node:util";
@@ -13,6 +15,7 @@ import { captureOutput, type Sink } from "./capture.ts";
 import { Channel, CHANNEL_FD, type FromProcess, type Order, type ToProcess } from "./channel.ts";
 import { now } from "./clock.ts";
 import { log } from "./log.ts";
+import { waitForSubprocesses } from "./subprocesses.ts";
 
 const ALIVE_EVERY_MS = 250;
 /** After starting handlers for this long, the process reads its messages, which may stop the jobs that still wait. */
@@ -20,8 +23,11 @@ const START_SLICE_MS = 10;
 
 interface Running {
   lease: string;
+  jobId: string;
   execution: Execution;
   sink: Sink;
+  children: ChildProcess[];
+  isStopped: boolean;
 }
 
 class Runner {
@@ -32,6 +38,7 @@ class Runner {
   });
   readonly #waiting = new Map<string, Order>();
   readonly #running = new Map<string, Running>();
+  readonly #finished: { lease: string; end: End }[] = [];
   readonly #storage = new AsyncLocalStorage<Running>();
 
   constructor(app: Application) {
@@ -40,6 +47,7 @@ class Runner {
 
   start(): void {
     captureOutput(() => this.#current()?.sink);
+    subscribe("child_process", (event) => this.#current()?.children.push((event as { process: ChildProcess }).process));
     // Unhandled rejections arrive here too. By default, they would end the process with all its other jobs.
     process.on("uncaughtException", (error) => this.#reportUncaught(error));
     process.on("exit", () => this.#channel.flush());
@@ -77,28 +85,46 @@ class Runner {
   #startWaiting(): void {
     const yieldAt = now() + START_SLICE_MS;
     for (const order of this.#waiting.values()) {
-      const time = now();
-      if (time > yieldAt) return void setImmediate(() => this.#startWaiting());
+      if (now() > yieldAt) return void setImmediate(() => this.#startWaiting());
+      this.#channel.flush();
+      if (!this.#channel.isDrained) return void setTimeout(() => this.#startWaiting());
 
+      // The worker takes back a job that isn't announced in time. So announce it first, and only then read the clock.
       this.#waiting.delete(order.lease);
-      if (time > (order.startBy ?? Infinity)) this.#channel.send({ type: "returned", lease: order.lease });
-      else this.#run(order);
+      this.#sendNow({ type: "starting", lease: order.lease });
+      if (this.#channel.isDrained && now() <= order.startBy) this.#run(order);
+      else this.#sendNow({ type: "returned", lease: order.lease });
     }
   }
 
   #run({ lease, job }: Order): void {
-    const finish = (end: End): void => {
-      this.#running.delete(lease);
-      this.#channel.send({ type: "end", lease, end });
-    };
     const observer = (news: News): void => this.#sendNow({ type: "news", lease, news });
     const execution = this.#app.tasks.get(job.requires.task)?.execution(job, observer);
-    if (!execution) return finish(declined("the task no longer exists in the code on disk"));
+    if (!execution) return this.#finish(lease, declined("the task no longer exists in the code on disk"));
 
     const sink: Sink = (stream, text) => this.#sendNow({ type: "output", lease, stream, text });
-    const running = { lease, execution, sink };
+    const running: Running = { lease, jobId: job.id, execution, sink, children: [], isStopped: false };
     this.#running.set(lease, running);
-    void this.#storage.run(running, () => execution.run()).then(finish);
+
+    void this.#storage
+      .run(running, () => execution.run())
+      .then(async (end) => {
+        const mayBeRetried = running.isStopped && end.action !== "complete";
+        if (mayBeRetried && running.children.length > 0) await waitForSubprocesses(running.children);
+        this.#finish(lease, end);
+      });
+  }
+
+  /** Waits for the end of the tick, when Node.js reports the rejections that the handler forgot to await. */
+  #finish(lease: string, end: End): void {
+    if (this.#finished.push({ lease, end }) > 1) return;
+
+    setImmediate(() => {
+      for (const finished of this.#finished.splice(0)) {
+        this.#running.delete(finished.lease);
+        this.#channel.send({ type: "end", ...finished });
+      }
+    });
   }
 
   /** The handler may block the event loop next, so this message can't wait for the end of the tick. */
@@ -111,12 +137,16 @@ class Runner {
     if (this.#waiting.delete(lease)) this.#channel.send({ type: "returned", lease });
 
     const running = this.#running.get(lease);
-    if (running) this.#storage.run(running, () => running.execution.stop(reason));
+    if (!running) return;
+    running.isStopped = true;
+    this.#storage.run(running, () => running.execution.stop(reason));
   }
 
   #reportUncaught(error: unknown): void {
     const running = this.#current();
-    if (!running) log("ERROR", `uncaught error outside any job: ${inspect(error)}`);
+    const endedJob = this.#storage.getStore()?.jobId;
+    const origin = endedJob ? `after job ${endedJob} finished; does its handler await everything?` : "outside any job:";
+    if (!running) log("ERROR", `uncaught error ${origin} ${inspect(error)}`);
     this.#sendNow({ type: "uncaught", lease: running?.lease, end: endOfError(error) });
   }
 

@@ -22,15 +22,16 @@ export const flood = relais.task("flood", (lines: number) => {
 });
 
 export const flaky = relais.task("flaky", { retries: 2, backoff: { delay: "10ms" } }, (failures: number, context) => {
-  const { attempt, retries, maxRetries, checkpoint, saveCheckpoint } = context;
-  saveCheckpoint({ from: attempt });
+  const { retries, maxRetries, checkpoint, saveCheckpoint } = context;
+  saveCheckpoint({ from: retries + 1 });
   if (retries < failures) throw new RangeError(`failure ${retries + 1}`);
   return { retries, maxRetries, checkpoint };
 });
 
-export const moody = relais.task("moody", { retries: 1 }, (mood: string, { attempt, retries }) => {
+export const moody = relais.task("moody", { retries: 1 }, (mood: string, { checkpoint, saveCheckpoint, retries }) => {
   if (mood === "final") throw new Fail("no such customer");
-  if (attempt > 1) return retries;
+  if (checkpoint) return retries;
+  saveCheckpoint("tried");
   throw mood === "postpone" ? new Postpone("50ms", { pauseShare: true }) : new Retry("1h");
 });
 

@@ -1,7 +1,8 @@
-import { execFileSync, spawn } from "node:child_process";
+import { execFile, execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";
 import { appendFileSync, existsSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
+import { promisify } from "node:util";
 import { Relais } from "../../src/index.ts";
 
 const relais = new Relais({ retryFor: "2m" });
@@ -20,8 +21,8 @@ export const wait = relais.task("wait", async (file: string, { signal }) => {
   return process.pid;
 });
 
-export const convert = relais.task("convert", async (file: string, { attempt }) => {
-  if (attempt > 1) return;
+export const convert = relais.task("convert", async (file: string, { retries }) => {
+  if (retries > 0) return;
   const child = spawn("sleep", ["600"]);
   note(file, child.pid);
   await once(child, "exit");
@@ -32,12 +33,16 @@ export const spin = relais.task("spin", (file: string) => {
   execFileSync("sleep", ["600"]);
 });
 
+/** Aborting this kills the shell, but not the pipeline, which notes its process id in `file`. */
+export const pipe = relais.task("pipe", async ({ file, script }: { file: string; script: string }, { signal }) => {
+  await promisify(execFile)("sh", ["-c", script, "sh", file], { signal });
+});
+
 export const crash = relais.task("crash", () => void process.kill(process.pid, "SIGKILL"));
 
 export const forgetAwait = relais.task("forget-await", async (how: "reject" | "throw") => {
   if (how === "reject") void Promise.reject(new RangeError("nobody awaited this"));
-  else setTimeout(() => JSON.parse("{"));
-  await sleep(20);
+  else await new Promise((resolve) => setTimeout(() => (setTimeout(resolve), JSON.parse("{"))));
 });
 
 export const late = relais.task("late", async (ms: number) => {
