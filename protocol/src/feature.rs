@@ -130,6 +130,8 @@ pub enum Feature {
     IsolatedTasks,
     /// A database connection can have an outbox table.
     Outboxes,
+    /// The idempotency key of a trigger applies to a schedule's job, as it does to a workflow's run.
+    KeyedTriggers,
 }
 
 impl Feature {
@@ -180,7 +182,8 @@ impl Feature {
             | Self::SafeDeploys
             | Self::Checkups
             | Self::IsolatedTasks
-            | Self::Outboxes => 10,
+            | Self::Outboxes
+            | Self::KeyedTriggers => 10,
         }
     }
 

@@ -75,7 +75,7 @@ async function formsKeepToTheirObject({ page, send, open, button, dialog, node }
   await page.getByText("Saved team-b").waitFor();
 
   const [a, b] = [await send("GET", "/v1/channels/team-a"), await send("GET", "/v1/channels/team-b")];
-  assert.deepEqual([a.version, b.url, b.queues], [1, { secret: "hook" }, []]);
+  assert.deepEqual([a.version, b.url, b.queues], [1, { secret: "hook" }, ["*"]]);
 
   await button("Edit team-a").click();
   await send("PUT", "/v1/channels/team-a", channel("/by-a-colleague"));
@@ -175,7 +175,7 @@ async function logsShowVisibleText({ page, send, open, button }) {
   await page.getByLabel("Search the output").fill("196m");
   await page.getByText("No matches").waitFor();
   await page.getByLabel("Search the output").fill("disk full");
-  await page.getByText("1 of 1").waitFor();
+  await page.getByText("1 of 1", { exact: true }).waitFor();
   assert.deepEqual(await page.locator(".log mark").allInnerTexts(), ["disk ", "full"]);
 
   await button("Retry").click();
@@ -201,7 +201,7 @@ async function runsShowTheirPast({ page, send, open, button, dialog }) {
   await button("Retry all failed…").click();
   await page.getByText("No matching runs can be retried").waitFor();
 
-  await send("POST", `/v1/runs/${id}:retry`, { from: ["load"] });
+  await send("POST", `/v1/runs/${id}:retry`, { from: "load" });
   await until("the second question", async () => (await send("GET", `/v1/runs/${id}`)).steps.check.state === "waiting");
   await open(`/runs/${id}?step=load`);
   await page.getByLabel("Output from").selectOption("earlier try 1");

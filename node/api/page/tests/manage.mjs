@@ -162,6 +162,8 @@ async function scheduled(given, page) {
     command: ["sh", "-c", "echo 1"],
   });
   await page.getByRole("button", { name: "Edit by-hand" }).click();
+  assert.equal(await page.getByLabel("Shell command").inputValue(), "echo 1");
+  await page.getByRole("button", { name: "Edit as JSON" }).click();
   const job = page.getByLabel("Job (JSON)");
   await until("the job as JSON", async () => (await job.inputValue()).includes("echo 1"));
   await job.fill('{"kind": "external", "payload": {"n": 899999999999999990}}');

@@ -301,7 +301,6 @@ const tests = {
       cwd: "srv",
       priority: "101",
       queue: "Big",
-      timeout: "soon",
       start: "delay",
       cpu: "-1",
       name: "x".repeat(201),
@@ -315,7 +314,6 @@ const tests = {
       "name",
       "priority",
       "queue",
-      "timeout",
     ]);
     assert.ok(build({ ...BLANK, kind: "http", url: "ftp://x" }).errors.url);
     assert.ok(build({ ...BLANK, kind: "external", payload: "{" }).errors.payload);

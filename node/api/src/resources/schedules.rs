@@ -14,6 +14,7 @@ use crate::{Api, read, schema};
 use actix_web::http::StatusCode;
 use actix_web::http::header::LOCATION;
 use relais_protocol::fields::{Fields, field};
+use relais_protocol::jobs::group::GroupId;
 use relais_protocol::record::{Outcome, Record};
 use relais_protocol::schedules::schedule::{DefinitionKind, FIRINGS_KEPT, SCHEDULES_MAX, ScheduleName};
 use relais_protocol::time::UnixMs;
@@ -138,7 +139,7 @@ pub(crate) async fn trigger(api: &Api, request: &Request, name: &str) -> Handler
     let (outcome, index) = commit(api, Record::ScheduleTriggered { name, job, by, fields }).await?;
     if let Outcome::Grouped { id, count, .. } = outcome {
         wait_until_applied(api, index).await;
-        return groups::submitted(api, id, count, false, Vec::new());
+        return groups::submitted(api, id, count, id != GroupId::of(job), Vec::new());
     }
     let id = if let Outcome::Submitted { id, .. } = outcome { id } else { job };
     // Another id belongs to the job that holds the unique key or the idempotency key.

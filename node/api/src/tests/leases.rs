@@ -147,7 +147,7 @@ async fn invalid_lease_requests_are_refused() {
         ("max", json!(101), "/max"),
         ("max", json!("5"), "/max"),
         ("max", json!(1.5), "/max"),
-        ("wait", json!(5), "/wait"),
+        ("wait", json!(true), "/wait"),
         ("wait", json!("soon"), "/wait"),
         ("wait", json!("11m"), "/wait"),
         ("worker", json!(""), "/worker"),

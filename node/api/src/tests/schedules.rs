@@ -86,6 +86,29 @@ async fn schedules_can_be_triggered_paused_and_deleted() {
 }
 
 #[actix_web::test]
+async fn a_trigger_with_a_known_key_starts_nothing() {
+    let server = TestServer::with_slots(0);
+    let job = json!({"kind": "noop", "payload": {}});
+    let array = json!({"kind": "noop", "payload": {}, "array": {"count": 2}});
+
+    for (name, job, id_field) in [("single", job, "id"), ("array", array, "group")] {
+        let path = format!("/v1/schedules/{name}");
+        let stored = server.send_json("PUT", &path, &json!({"cron": "0 3 1 1 *", "job": job})).await;
+        assert_eq!(stored.status, 201, "{}", stored.text);
+        let trigger = |key: &str| {
+            server.send(
+                server.request("POST", &format!("{path}:trigger")).header("Idempotency-Key", format!("{name}-{key}")),
+            )
+        };
+
+        let (first, repeated, other) = (trigger("a").await, trigger("a").await, trigger("b").await);
+        assert_eq!((first.status, repeated.status, other.status), (201, 200, 201), "{name}");
+        assert_eq!(first.json()[id_field].as_str().unwrap(), repeated.json()[id_field]);
+        assert_ne!(first.json()[id_field], other.json()[id_field]);
+    }
+}
+
+#[actix_web::test]
 async fn an_invalid_schedule_is_not_stored() {
     let server = TestServer::with_slots(0);
     for (name, body, pointer) in [

@@ -68,7 +68,9 @@ impl Ledger {
             if let Some(at) = late_at.filter(|_| self.entry_has(Feature::MissingWork)) {
                 schedule.job.set_late_at(at);
             }
-            return 0;
+            let Some((key, hash)) = given.key().filter(|_| self.entry_has(Feature::KeyedTriggers)) else { return 0 };
+            schedule.job.options.get_or_insert_default().idempotency_key = Some(key.clone());
+            return *hash;
         }
         let spec = &mut schedule.job;
         if let Some(params) = given.params() {
@@ -189,10 +191,11 @@ impl Ledger {
             None => self.submit(position, Submit { id, spec, body_hash: new.body_hash, submitted_by }),
             Some(array) => {
                 let (id, window) = (GroupId::of(id), window_of(&spec));
-                let (size, first, max_failures) = (array.size, array.first, array.max_failures);
+                let (size, first, max_failures, body_hash) =
+                    (array.size, array.first, array.max_failures, new.body_hash);
                 self.submit_group(
                     position,
-                    GroupSubmit { id, spec, size, first, window, max_failures, body_hash: 0, submitted_by },
+                    GroupSubmit { id, spec, size, first, window, max_failures, body_hash, submitted_by },
                 )
             }
         };

@@ -52,7 +52,9 @@ export function Lines({ log, goal, needle, wraps, showsTimes }: Props) {
   };
 
   const newGoal = goal === reachedGoal.current ? null : goal;
-  const wanted = newGoal === null ? wantedBlock.value : Math.floor(newGoal.line / BLOCK_LINES) - 1;
+  // The signal is read on every render, even during a jump, or scrolling would no longer redraw the lines.
+  const scrolledTo = wantedBlock.value;
+  const wanted = newGoal === null ? scrolledTo : Math.floor(newGoal.line / BLOCK_LINES) - 1;
   const from = Math.max(firstBlock, Math.min(wanted, endBlock - BLOCKS_DRAWN));
   const to = Math.min(endBlock, from + BLOCKS_DRAWN);
 

@@ -101,7 +101,7 @@ function Form({ marking }: { marking: Marking }) {
       <p>The step won't run again. Your name and note will appear on the run and in the audit log.</p>
       <label>
         Note (what was done instead)
-        <input maxLength={500} required onInput={(event) => (marking.note = event.currentTarget.value)} />
+        <input maxLength={500} aria-required onInput={(event) => (marking.note = event.currentTarget.value)} />
       </label>
       {others.map(([name]) => (
         <label key={name} class="check">
