@@ -282,9 +282,12 @@ fn dev_starts_again_after_one_of_its_nodes_was_removed() {
     let mut dev = Dev::spawn(folder.path(), 4, &[]);
     dev.await_ready();
     let address = dev.addresses[0];
-    let status_of = |method: &str| Some(Http::new(address, LIMIT).send(method, "/v1/nodes/n4", &[], b"").ok()?.status);
-    until("the removal", LIMIT, || status_of("DELETE").filter(|status| *status < 300 || *status == 404));
-    until("the node to be gone", LIMIT, || status_of("GET").filter(|status| *status == 404));
+    let status_of =
+        |method: &str, path: &str| Some(Http::new(address, LIMIT).send(method, path, &[], b"").ok()?.status);
+    until("the removal", LIMIT, || {
+        status_of("DELETE", "/v1/nodes/n4?force=true").filter(|status| *status < 300 || *status == 404)
+    });
+    until("the node to be gone", LIMIT, || status_of("GET", "/v1/nodes/n4").filter(|status| *status == 404));
 
     dev.restart();
     dev.await_ready();

@@ -74,3 +74,12 @@ export function write(value: unknown): string {
   const known = Object.entries(value).filter(([, one]) => one !== undefined);
   return `{${known.map(([name, one]) => `${JSON.stringify(name)}:${write(one)}`).join(",")}}`;
 }
+
+export function isJson(text: string): boolean {
+  try {
+    JSON.parse(text);
+    return true;
+  } catch {
+    return false;
+  }
+}

@@ -214,6 +214,59 @@ async function runsShowTheirPast({ page, send, open, button, dialog }) {
   await page.locator("#approver", { hasText: "looks right" }).waitFor();
 }
 
+async function dialogsNoticeAColleague({ page, send, open, button, dialog }) {
+  const steps = { sum: { run: "true" }, sign: { needs: ["sum"], approval: { text: "Pay it?" } } };
+  await send("PUT", "/v1/workflows/pay", { steps });
+  const { id } = await send("POST", "/v1/workflows/pay:run");
+  const question = async () => (await send("GET", `/v1/runs/${id}`)).steps.sign;
+  await open(`/runs/${id}?step=sign`);
+  await button("Approve").click();
+  await send("POST", `/v1/runs/${id}:cancel`);
+  await send("GET", `/v1/runs/${id}?wait=60s`);
+  await send("POST", `/v1/runs/${id}:retry`, { from: "sum" });
+  await until("the second question", async () => (await question()).state === "waiting");
+  await page.keyboard.press("Enter");
+  await dialog.getByText("may ask a different question").waitFor();
+  assert.equal((await question()).state, "waiting");
+
+  const start = () => send("POST", "/v1/workflows/nightly-load:run?wait=60s", { time: "2021-01-05" });
+  await send("PUT", "/v1/workflows/nightly-load", { steps: { load: { run: "false" } } });
+  const failed = await start();
+  await send("PUT", "/v1/workflows/nightly-load", { steps: { load: { run: "true" } } });
+  await open(`/runs/${failed.id}`);
+  await page
+    .getByRole("button", { name: /^Retry( run)?…?$/ })
+    .first()
+    .click();
+  await dialog.getByLabel("Steps that will run").waitFor();
+  await start();
+  await dialog.getByRole("button", { name: "Retry run" }).click();
+  await dialog.getByText("The plan changed").waitFor();
+  assert.equal((await send("GET", `/v1/runs/${failed.id}`)).state, "failed");
+
+  const waiting = () => send("POST", "/v1/jobs", { kind: "external", queue: "etl", payload: {} });
+  await waiting();
+  await open("/queues");
+  await button("Purge etl").click();
+  await button("Cancel 1 job").waitFor();
+  const unseen = await waiting();
+  await button("Cancel 1 job").click();
+  await page.getByText("1 job cancelled").waitFor();
+  assert.equal((await send("GET", `/v1/jobs/${unseen.id}`)).state, "queued");
+}
+
+async function formsOutlastANodeThatHangs({ page, open, button, dialog }) {
+  await open("/settings?tab=secrets");
+  await button("Change key").click();
+  await dialog.getByLabel("New value").fill("typed");
+
+  await page.route("**/v1/**", () => undefined);
+  await button("Change").click();
+  await dialog.getByText("isn't responding").waitFor();
+  assert.equal(await dialog.getByLabel("New value").inputValue(), "typed");
+  await page.unroute("**/v1/**");
+}
+
 async function viewsAdmitWhatHasChanged({ page, send, open, button, dialog }) {
   await send("PUT", "/v1/services/web", { command: ["sleep", "600"] });
   await open("/services/web");
@@ -224,6 +277,19 @@ async function viewsAdmitWhatHasChanged({ page, send, open, button, dialog }) {
 
   await send("DELETE", "/v1/services/web");
   await page.locator("#service-state").waitFor({ state: "detached" });
+
+  await send("PUT", "/v1/workflows/calm", { alert: { to: ["alpha"] }, steps: { only: { run: "true" } } });
+  await open("/workflows/calm");
+  await button("Silence…").click();
+  await button("Silence").click();
+  await page.getByRole("main").getByText("Silenced until").first().waitFor();
+  await button("End silence").click();
+  await button("Silence…").waitFor();
+
+  await page.setViewportSize({ width: 1280, height: 800 });
+  await open("/nodes");
+  const fits = (table) => table.offsetWidth <= table.parentElement.clientWidth;
+  assert.ok(await page.locator("table.nodes").evaluate(fits), "no button is cut off");
 
   await send("PATCH", "/v1/cluster/settings", { paused: true });
   await open("/queues");
@@ -254,6 +320,8 @@ export async function changes(given) {
   await lostResponsesStartNothingTwice(world);
   await logsShowVisibleText(world);
   await runsShowTheirPast(world);
+  await dialogsNoticeAColleague(world);
+  await formsOutlastANodeThatHangs(world);
   await viewsAdmitWhatHasChanged(world);
   quiet(seen);
 }

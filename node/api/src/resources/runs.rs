@@ -242,13 +242,15 @@ pub(crate) async fn retry_job(api: &Api, request: &Request) -> HandlerResult {
 pub(crate) struct AnswerBody {
     /// The name of the approval step.
     step: String,
+    /// The step's `job` when you read the question. If the run was retried since then, the request fails with 409.
+    job: Option<String>,
     #[schema(max_length = 500)]
     comment: Option<String>,
 }
 
 /// `POST /v1/runs/{id}:approve` and `:reject`.
 pub(crate) async fn answer(api: &Api, request: &Request, is_approved: bool) -> HandlerResult {
-    let AnswerBody { step: name, comment } = json::read(&request.body)?;
+    let AnswerBody { step: name, job: seen_job, comment } = json::read(&request.body)?;
     let comment = Some(comment.unwrap_or_default()).filter(|comment| comment.chars().count() <= 500);
     let comment = comment.ok_or_else(|| Problem::invalid_field("/comment", "is longer than 500 characters"))?;
     let run = find(api, request).await?;
@@ -272,6 +274,10 @@ pub(crate) async fn answer(api: &Api, request: &Request, is_approved: bool) -> H
             )));
         }
     };
+    if seen_job.is_some_and(|seen| seen != job.id.to_string()) {
+        return Err(conflict(format!("the run was retried, so `{name}` may ask a different question; read it again")));
+    }
+
     let caller = &request.caller;
     approvals::Approval::of(&api.backend.ledger(), &job).check(caller, &name)?;
     let answer = Answer { job: job.id, is_approved, by: caller.name.clone(), comment };

@@ -124,26 +124,37 @@ export function url(path: string): string {
   return new URL(path, ROOT).href;
 }
 
+/** The requests without a time limit that are waiting for a response. */
+const unlimited = new Set<AbortController>();
+
+/** Fails those requests, so that a form doesn't wait forever for a node that hangs. */
+export function abandonRequests(): void {
+  for (const request of unlimited) request.abort();
+}
+
 /** Sends a request. Returns a successful response whose body is not read yet. */
 export async function send(path: string, options: RequestOptions = {}): Promise<Response> {
   const headers: Record<string, string> = { ...options.headers };
   const sent = token.peek();
   if (sent !== null) headers["Authorization"] = `Bearer ${sent}`;
   if (options.body !== undefined) headers["Content-Type"] = "application/json";
-  const signals = [options.signal, options.limit === undefined ? undefined : AbortSignal.timeout(options.limit)];
-  const all = signals.filter((one) => one !== undefined);
+  const own = new AbortController();
+  if (options.limit === undefined) unlimited.add(own);
+  const limit = options.limit === undefined ? own.signal : AbortSignal.timeout(options.limit);
   let response: Response;
   try {
     response = await fetch(url(path), {
       method: options.method ?? "GET",
       headers,
       body: options.body === undefined ? undefined : write(options.body),
-      signal: all.length === 0 ? undefined : AbortSignal.any(all),
+      signal: options.signal === undefined ? limit : AbortSignal.any([options.signal, limit]),
       cache: "no-store",
     });
   } catch (error) {
     if (options.signal?.aborted) throw error;
     throw new RequestError("the node isn't responding", 0, null);
+  } finally {
+    unlimited.delete(own);
   }
   readNodeHeaders(response);
   if (response.ok) return response;

@@ -2,7 +2,7 @@
 // node does not respond, the page shows the age of its data.
 
 import { signal } from "@preact/signals";
-import { RequestError, servedBy } from "../api/client";
+import { abandonRequests, RequestError, servedBy } from "../api/client";
 import { follow } from "../api/stream";
 import type { EventData } from "../api/types";
 
@@ -15,6 +15,8 @@ export interface ClusterEvent {
 
 /** The node sends a keep-alive comment every 15 s. */
 const SILENCE_MS = 20_000;
+/** After this long without any response, the node isn't merely slow. */
+const HUNG_MS = 10_000;
 const RETRY_MS = [200, 500, 1_000, 2_000];
 /** A node that keeps no journal sees no events; the page tries again after this time. */
 const NO_EVENTS_MS = 10_000;
@@ -45,6 +47,7 @@ export function noteResponse(): void {
 /** A request got no answer. */
 export function noteNoResponse(): void {
   if (silentSince.peek() === null) silentSince.value = Date.now();
+  else if (Date.now() - lastResponseAt.peek() > HUNG_MS) abandonRequests();
   if (link.peek() === "live" || link.peek() === "polling") link.value = "lost";
 }
 

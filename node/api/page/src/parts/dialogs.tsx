@@ -67,7 +67,8 @@ let noticeTimer: ReturnType<typeof setTimeout> | undefined;
 export function showNotice(text: string, bad = false, href?: string): void {
   notice.value = { text, bad, href };
   clearTimeout(noticeTimer);
-  if (!bad) noticeTimer = setTimeout(() => (notice.value = null), 8_000);
+  // A notice that ends in an ellipsis reports progress, so it stays until the result replaces it.
+  if (!bad && !text.endsWith("…")) noticeTimer = setTimeout(() => (notice.value = null), 8_000);
 }
 
 /** Asks for confirmation, runs `act`, and shows its result as a notice. */

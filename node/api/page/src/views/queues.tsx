@@ -4,12 +4,13 @@ import { useSignal } from "@preact/signals";
 import { requestJson, errorText } from "../api/client";
 import type { Queue, QueuePage } from "../api/types";
 import { count, plural, span } from "../format";
-import { cluster, queuesPath, readQueues, refresh } from "../live/data";
+import { cluster, queuesPath, readQueues } from "../live/data";
 import { useResource } from "../live/resource";
 import { Ago, Badge, Empty, Loading, ErrorMessage, DataTable, Prose } from "../parts/widgets";
-import { confirmed, Dialog, done, showNotice, onSingleClick } from "../parts/dialogs";
+import { Dialog, done, showNotice, onSingleClick } from "../parts/dialogs";
 import { may } from "../rights";
 import { hrefOf } from "../router";
+import { bulk } from "./jobs/bulk";
 
 function pathOf(queue: Queue, verb = ""): string {
   return `v1/queues/${encodeURIComponent(queue.name)}${verb}`;
@@ -201,18 +202,10 @@ async function pause(row: Queue, onChange: () => void): Promise<void> {
 }
 
 function purge(row: Queue, onChange: () => void): void {
-  const waiting = row.queued + row.scheduled + row.retrying;
-  confirmed({
-    title: `Purge queue ${row.name}?`,
-    body: <p>This cancels every waiting job in the queue (currently {count(waiting)}). Running jobs continue.</p>,
-    verb: "Cancel all waiting jobs",
-    danger: true,
-    act: async () => {
-      const said = await requestJson<{ cancelled: number }>(pathOf(row, ":purge"), { method: "POST" });
-      onChange();
-      void refresh();
-      return `${plural(said.cancelled, "job")} of ${row.name} cancelled.`;
-    },
+  const waiting = ["queued", "scheduled", "retrying"].map((state) => ["state", state]);
+  void bulk("cancel", new URLSearchParams([["queue", row.name], ...waiting]), {
+    words: `waiting in queue ${row.name}`,
+    onChange,
   });
 }
 

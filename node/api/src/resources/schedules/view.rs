@@ -211,12 +211,13 @@ impl RunView {
         let mut runs: Vec<_> = all.filter(|(id, run)| run.state != StateName::Blocked && !is_logged(*id)).collect();
         runs.sort_unstable_by_key(|(id, _)| Reverse(*id));
 
+        // The ledger remembers runs whose jobs retention has deleted, but there is nothing to link to.
         let view = |(id, run): (_, &RunEntry)| {
-            let duration_ms =
-                ledger.job(id).and_then(|job| Some(job.finished_at?.since(job.attempts.last()?.started_at)));
-            Self { time: Time(run.time), state: run.state.as_str(), job: Some(Id(id)), duration_ms }
+            let job = ledger.job(id)?;
+            let duration_ms = job.finished_at.zip(job.attempts.last()).map(|(end, last)| end.since(last.started_at));
+            Some(Self { time: Time(run.time), state: run.state.as_str(), job: Some(Id(id)), duration_ms })
         };
-        runs.into_iter().take(RUNS_SHOWN).map(view).collect()
+        runs.into_iter().filter_map(view).take(RUNS_SHOWN).collect()
     }
 }
 

@@ -9,6 +9,8 @@ import { textsOf, Warnings } from "../../parts/warnings";
 import { described } from "../../live/rows";
 
 const NAMED_MAX = 10;
+/** This many ids fit well within the API's limit for a request body. */
+const IDS_PER_REQUEST = 200_000;
 
 /** The first jobs that an action will affect. */
 export function JobNames({ jobs, total }: { jobs: { id: string; name: string; state: string }[]; total: number }) {
@@ -47,6 +49,7 @@ export async function bulk(
     if (matched === 0) return `No matching jobs to ${verb}.${leftOut}`;
     const jobs = plural(matched, "job");
     const names = await readNames(ids);
+    const mayBeRunning = !filter.has("state") || filter.getAll("state").join().includes("running");
     const said =
       [...filter]
         .filter(([name]) => name !== "all")
@@ -59,7 +62,7 @@ export async function bulk(
           <p>
             {verb === "retry"
               ? `${jobs} will be queued again.`
-              : `${jobs} will be cancelled. Running jobs will be stopped.`}
+              : `${jobs} will be cancelled.${mayBeRunning ? " Running jobs will be stopped." : ""}`}
             {leftOut} <span class="muted">({about?.words ?? said})</span>
           </p>
           <JobNames jobs={names} total={matched} />
@@ -69,12 +72,16 @@ export async function bulk(
       verb: `${verb === "retry" ? "Retry" : "Cancel"} ${jobs}`,
       danger: verb === "cancel",
       act: async () => {
-        const tally = await requestJson<BulkResult>(path, { method: "POST", body: { ids } });
+        let changed = 0;
+        for (let start = 0; start < ids.length; start += IDS_PER_REQUEST) {
+          const body = { ids: ids.slice(start, start + IDS_PER_REQUEST) };
+          changed += (await requestJson<BulkResult>(path, { method: "POST", body })).changed;
+        }
         about?.onChange();
         await refresh();
-        const skipped = matched - tally.changed;
+        const skipped = matched - changed;
         const rest = skipped > 0 ? ` Skipped ${plural(skipped, "job")} whose state changed in the meantime.` : "";
-        return `${plural(tally.changed, "job")} ${verb === "retry" ? "queued again" : "cancelled or stopping"}.${rest}`;
+        return `${plural(changed, "job")} ${verb === "retry" ? "queued again" : "cancelled or stopping"}.${rest}`;
       },
     });
     return null;

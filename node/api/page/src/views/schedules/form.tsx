@@ -5,7 +5,7 @@ import { useEffect } from "preact/hooks";
 import { fieldErrorText, requestJson, requestText, RequestError, errorText } from "../../api/client";
 import type { SchedulePreview, Problem, Schedule } from "../../api/types";
 import { moment } from "../../format";
-import { members, pretty, Raw, write } from "../../json";
+import { isJson, members, pretty, Raw, write } from "../../json";
 import { Ago, Loading, Panel, Prose } from "../../parts/widgets";
 import { showNotice } from "../../parts/dialogs";
 import { How, type Parts, What } from "../submit";
@@ -238,6 +238,8 @@ export function ScheduleForm({ name, onClose }: { name: string | null; onClose: 
     try {
       const id = now.name.trim();
       if (id === "") throw new Error("enter a name for the schedule");
+      if (now.json !== null && !isJson(now.json))
+        throw new Error("the job is not valid JSON; check its quotes, commas and brackets");
       await requireUnchanged(id, opened.value?.text ?? null);
       const spec = now.json === null ? built.spec : new Raw(now.json);
       const saved = await requestJson<Schedule>(pathOf(id), { method: "PUT", body: { ...settingsOf(now), job: spec } });

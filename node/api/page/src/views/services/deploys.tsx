@@ -32,6 +32,10 @@ export function Deploys({ of, onChange }: { of: Service; onChange: () => void })
       ),
       verb: "Roll back",
       act: async () => {
+        const current = await requestJson<Service>(`v1/services/${of.name}`);
+        if (current.deploy?.number !== of.deploy?.number || current.count !== of.count)
+          throw new Error(`Someone changed ${of.name} in the meantime. Close this dialog, and check the service.`);
+
         await requestJson(`v1/services/${of.name}:rollback`, { method: "POST", body: { to } });
         again();
         onChange();

@@ -75,9 +75,14 @@ function scale({ name, count }: Service, onChange: () => void): void {
     ),
     verb: "Scale",
     act: async () => {
-      await requestJson(`v1/services/${name}`, { method: "PATCH", body: { count: Number(wanted) } });
+      const body = { count: Number(wanted) };
+      const { status } = await requestJson<Service>(`v1/services/${name}`, { method: "PATCH", body });
       onChange();
-      return `Scaling ${name} to ${plural(Number(wanted), "instance")}.`;
+
+      const instances = plural(body.count, "instance");
+      return status === "stopped"
+        ? `${name} is stopped. It will start with ${instances}.`
+        : `Scaling ${name} to ${instances}.`;
     },
   });
 }

@@ -2,7 +2,7 @@
 
 import type { ExactJob } from "../../api/types";
 import { type CopyEnd, type CopyPayload, endText, parseEnd } from "../../copy_job";
-import { members, pretty, Raw } from "../../json";
+import { isJson, members, pretty, Raw } from "../../json";
 
 export interface Form {
   kind: string;
@@ -175,15 +175,6 @@ function textOrSecret(text: string): unknown {
     return isSecret ? value : text;
   } catch {
     return text;
-  }
-}
-
-function isJson(text: string): boolean {
-  try {
-    JSON.parse(text);
-    return true;
-  } catch {
-    return false;
   }
 }
 

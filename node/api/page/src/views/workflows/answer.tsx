@@ -20,7 +20,8 @@ export function answer(run: WorkflowRun, name: string, verb: "Approve" | "Reject
     verb,
     danger: verb === "Reject",
     act: async () => {
-      await requestJson(`v1/runs/${run.id}:${verb.toLowerCase()}`, { method: "POST", body: { step: name, comment } });
+      const body = { step: name, job: run.steps[name]?.job, comment };
+      await requestJson(`v1/runs/${run.id}:${verb.toLowerCase()}`, { method: "POST", body });
       onChange();
       return `${verb === "Approve" ? "Approved" : "Rejected"} ${name}.`;
     },

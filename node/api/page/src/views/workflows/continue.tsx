@@ -99,6 +99,14 @@ export function continueRun(run: WorkflowRun, from: string | null, onChange: () 
       act: async () => {
         const shown = plan.value;
         if (shown.preview === undefined) throw new Error("Wait for the list of steps to load, then try again.");
+
+        // A colleague may have repeated the run while the dialog was open.
+        const current = await previewOf(run, shown.wish);
+        if (JSON.stringify(current) !== JSON.stringify(shown.preview)) {
+          plan.value = { wish: shown.wish, preview: current };
+          throw new Error("The plan changed while this dialog was open. Check it, and confirm again.");
+        }
+
         await requestJson(`v1/runs/${run.id}:retry`, {
           method: "POST",
           body: { ...shown.wish, version: shown.preview.version },

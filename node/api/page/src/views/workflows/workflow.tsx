@@ -19,7 +19,7 @@ import { RunsView } from "./runs";
 import { Versions } from "./source";
 import { PauseButton, StartButton } from "./start";
 import { Trends } from "./trends";
-import { silence } from "../alerts/actions";
+import { Silence } from "../alerts/silence";
 
 const POLL_MS = 3_000;
 const TABS = ["grid", "graph", "runs", "calendar", "trends", "cursors", "source", "backfill"] as const;
@@ -58,10 +58,8 @@ export function WorkflowView({ name }: { name: string }) {
           </a>
           {mayRun && <StartButton workflow={name} label="Start" />}
           <PauseButton workflow={workflow} onChange={again} />
-          {workflow.channels.length > 0 && may("operate", ...queues) && (
-            <button type="button" onClick={() => silence(`workflow/${name}`, again)}>
-              Silence…
-            </button>
+          {workflow.channels.length > 0 && (
+            <Silence target={`workflow/${name}`} mayChange={may("operate", ...queues)} />
           )}
         </div>
       </div>
