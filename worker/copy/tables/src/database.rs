@@ -81,6 +81,7 @@ impl Login {
 }
 
 /// Where a batch of rows goes.
+#[derive(Clone)]
 pub(crate) struct Target {
     /// The quoted table.
     pub(crate) table: String,
@@ -264,6 +265,10 @@ pub(crate) trait Session: Statements + Send {
     fn begin_writing(&mut self) -> Result<()>;
     /// Inserts or updates rows whose values fit their columns.
     fn insert(&mut self, target: &Target, rows: &[Row]) -> Result<()>;
+    /// Returns whether a plain insert into this table is faster than an upsert, and has the same effect for new keys.
+    fn appends_faster(&mut self, _table: &[String]) -> Result<bool> {
+        Ok(false)
+    }
     /// Updates the rows whose key the table has, and returns their positions. `table` is from [`Session::own_rows`].
     /// A database whose upsert begins with that update leaves all rows to it.
     fn update_known(&mut self, _table: &str, _target: &Target, _rows: &[Row]) -> Result<BTreeSet<usize>> {

@@ -32,7 +32,7 @@ pub(crate) trait Writer {
     fn finish(self: Box<Self>) -> Result<File>;
 }
 
-pub(crate) trait Reader {
+pub(crate) trait Reader: Send {
     /// Returns the column of the table for each value of a row.
     fn columns(&self) -> &[Column];
     /// Reads the next row. Returns the number of its line, or `None` at the end.

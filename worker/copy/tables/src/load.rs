@@ -10,6 +10,7 @@ mod mapping;
 mod mark;
 mod new_table;
 mod own_table;
+mod read_ahead;
 mod receipt;
 mod replace;
 mod stamp;
@@ -19,7 +20,7 @@ use crate::error::{Error, Result};
 use crate::format::{self, Reader};
 use crate::row::{Column, Row};
 use crate::tally::Tally;
-use batch::Batch;
+use batch::{Batch, NewKeys};
 pub use delivery::Delivery;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -28,6 +29,7 @@ pub use loaded_files::known_files;
 pub(crate) use mapping::Mapping;
 pub(crate) use mark::Mark;
 pub use new_table::NewTable;
+use read_ahead::Prepared;
 use receipt::Receipt;
 use relais_formats::{Commit, FileType, Load, ReceiptCheck, TableCopy};
 pub use stamp::StampCheck;
@@ -75,6 +77,7 @@ pub struct Loader {
     is_staging: bool,
     /// Set if the rows include repairs. An earlier run may have put those aside, so they can all be bad.
     pub(crate) has_repairs: bool,
+    new_keys: NewKeys,
     tally: Arc<Tally>,
 }
 
@@ -121,6 +124,10 @@ impl Loader {
                 "the table may now contain duplicates, because it wasn't empty and an earlier run staged some of the same rows",
             );
         }
+        let may_append = writes && !mapping.key.is_empty() && session.appends_faster(table)?;
+        let fills_empty_table = may_append && (load.replace || !session.has_rows(&quoted_table)?);
+        let new_keys = if fills_empty_table { NewKeys::AfterFirstBatch } else { NewKeys::Unexpected };
+
         let is_staging = job.commit == Commit::Run || job.expects_no_rows;
         Ok(Some(Self {
             session,
@@ -134,6 +141,7 @@ impl Loader {
             loaded_files,
             is_staging,
             has_repairs: false,
+            new_keys,
             tally,
         }))
     }
@@ -224,18 +232,23 @@ impl Loader {
 
         let good_before = self.tally.rows();
         let bad_before = self.tally.bad_rows();
-        let (mut read, mut fitted) = (Row::default(), Row::default());
-        while let Some(line) = reader.read(&mut read)? {
+        let (spec, zone) = (self.spec.clone(), self.zone.clone());
+        let convert = |read: &mut Row, fitted: &mut Row| {
             extra_values.iter().for_each(|value| read.push_optional(value.as_deref()));
-            let checked = fit::row(&read, columns, &self.spec, self.zone.as_ref(), &mut fitted)
-                .and_then(|()| self.mapping.check_key(batch.target(), &fitted))
-                .and_then(|()| self.check_guessed_key(name, columns, &read));
+            fit::row(read, columns, &spec, zone.as_ref(), fitted)
+        };
+        read_ahead::for_each_row(&mut *reader, convert, |Prepared { line, read, fitted, fit }| {
+            let checked = fit
+                .clone()
+                .and_then(|()| self.mapping.check_key(batch.target(), fitted))
+                .and_then(|()| self.check_guessed_key(name, columns, read));
             match checked {
-                Ok(()) => self.add_row(&mut batch, line, &read, &fitted)?,
-                Err(why) => self.tally.reject(batch.place(line), columns, &read, &why.to_string())?,
+                Ok(()) => self.add_row(&mut batch, *line, read, fitted)?,
+                Err(why) => self.tally.reject(batch.place(*line), columns, read, &why.to_string())?,
             }
-            self.flush_if_full(&mut batch, &read)?;
-        }
+            self.flush_if_full(&mut batch, read)
+        })?;
+
         if let Some(doubt) = reader.doubts().first().filter(|_| !self.spec.allow_inexact) {
             let file = name.map(|name| format!("{name}: ")).unwrap_or_default();
             return Err(Error::Fatal(format!("{file}{doubt}. To load the file as it is, set `allow_inexact`")));

@@ -162,6 +162,11 @@ impl Row {
         size_of::<Self>() + self.text.len() + size_of_val(self.values.as_slice())
     }
 
+    /// Like [`Row::memory`], but includes the unused part of the buffers.
+    pub(crate) fn allocated(&self) -> usize {
+        size_of::<Self>() + self.text.capacity() + self.values.capacity() * size_of::<Option<Range<usize>>>()
+    }
+
     /// Drops all but the first values.
     pub(crate) fn truncate(&mut self, length: usize) {
         self.values.truncate(length);

@@ -24,6 +24,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio_postgres::config::SslMode;
 use tokio_postgres::types::Kind;
@@ -42,6 +43,8 @@ pub(super) struct Postgres {
     client: Client,
     driver: Driver,
     zone: Option<TimeZone>,
+    /// By quoted name.
+    upsert_tables: BTreeMap<String, Arc<upsert::Table>>,
 }
 
 impl Postgres {
@@ -62,7 +65,7 @@ impl Postgres {
                 }
             });
         });
-        Ok(Self { client, driver, zone: server.time_zone.clone() })
+        Ok(Self { client, driver, zone: server.time_zone.clone(), upsert_tables: BTreeMap::new() })
     }
 
     fn settings(&self) -> String {
@@ -277,6 +280,14 @@ impl Session for Postgres {
         Ok(triggers.pop().map_or(Heirs::Separate, Heirs::BehindTrigger))
     }
 
+    fn appends_faster(&mut self, table: &[String]) -> Result<bool> {
+        // `COPY` supports neither views nor row-level security.
+        let class = self.class(table);
+        self.has_rows(&format!(
+            "pg_class WHERE oid = {class} AND relkind IN ('r', 'p') AND NOT row_security_active(oid)"
+        ))
+    }
+
     fn update_known(&mut self, table: &str, target: &Target, rows: &[Row]) -> Result<BTreeSet<usize>> {
         let rows = self.with_offsets(target, rows);
         upsert::update_known(self, table, target, &rows)
@@ -433,15 +444,18 @@ fn unescape(mut field: &str, text: &mut String) {
 
 fn encode(row: &Row, data: &mut Vec<u8>) {
     for value in row.values() {
-        for byte in value.unwrap_or_default().bytes() {
-            match byte {
-                b'\\' => data.extend(b"\\\\"),
-                b'\n' => data.extend(b"\\n"),
-                b'\r' => data.extend(b"\\r"),
-                b'\t' => data.extend(b"\\t"),
-                _ => data.push(byte),
-            }
+        let mut rest = value.unwrap_or_default().as_bytes();
+        while let Some(at) = rest.iter().position(|byte| matches!(byte, b'\\' | b'\n' | b'\r' | b'\t')) {
+            data.extend_from_slice(&rest[..at]);
+            data.extend_from_slice(match rest[at] {
+                b'\n' => b"\\n",
+                b'\r' => b"\\r",
+                b'\t' => b"\\t",
+                _ => b"\\\\",
+            });
+            rest = &rest[at + 1..];
         }
+        data.extend_from_slice(rest);
         data.extend_from_slice(if value.is_some() { b"\t" } else { b"\\N\t" });
     }
     data.pop();

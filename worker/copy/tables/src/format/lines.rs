@@ -19,7 +19,7 @@ enum Rest {
 }
 
 pub(super) struct Lines {
-    content: Box<dyn Read>,
+    content: Box<dyn Read + Send>,
     decoder: Decoder,
     text: String,
     /// Where the next line begins in the text.

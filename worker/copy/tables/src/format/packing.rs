@@ -43,7 +43,7 @@ impl Packer {
 }
 
 /// Reads a file from its start. Its first bytes say whether it is compressed, because names often don't.
-pub(super) fn unpack(mut file: File) -> io::Result<Box<dyn Read>> {
+pub(super) fn unpack(mut file: File) -> io::Result<Box<dyn Read + Send>> {
     let mut head = Vec::new();
     file.rewind()?;
     (&file).take(4).read_to_end(&mut head)?;

@@ -26,6 +26,15 @@ enum Method {
     UpdateFirst { table: String },
 }
 
+/// Whether an upsert expects only new keys, because its table was empty. PostgreSQL inserts such rows much faster with `COPY`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum NewKeys {
+    Unexpected,
+    /// The first batch is a real upsert, so that the database checks the key and the privileges, as it will in later runs.
+    AfterFirstBatch,
+    Expected,
+}
+
 #[derive(Clone, Copy)]
 struct Origin {
     line: u64,
@@ -205,13 +214,34 @@ impl Loader {
         }
         self.session.savepoint(Savepoint::Set, "batch")?;
         let statements = batch.statements(rows, origins, &self.mapping.key);
+        if self.new_keys == NewKeys::Expected && self.try_to_append(batch, &statements)? {
+            return self.session.savepoint(Savepoint::Release, "batch");
+        }
+
         let result = statements.iter().try_for_each(|(shape, rows)| self.write(&batch.shapes[*shape], rows));
         match result {
+            Ok(()) if self.new_keys == NewKeys::AfterFirstBatch => self.new_keys = NewKeys::Expected,
             Ok(()) => {}
             Err(Error::BadRow(_)) => self.session.savepoint(Savepoint::RollBack, "batch")?,
             Err(_) => return result,
         }
         self.session.savepoint(Savepoint::Release, "batch").and(result)
+    }
+
+    /// Inserts an upsert's rows as new ones. Returns `false`, with nothing changed, if a key is repeated or a row is bad.
+    fn try_to_append(&mut self, batch: &Batch<'_>, statements: &[(usize, Cow<'_, [Row]>)]) -> Result<bool> {
+        let appended = statements.iter().try_for_each(|(shape, rows)| {
+            let target = Target { key: Vec::new(), ..batch.shapes[*shape].target.clone() };
+            self.session.insert(&target, rows)
+        });
+
+        match appended {
+            Err(Error::BadRow(_)) => {
+                self.new_keys = NewKeys::Unexpected;
+                self.session.savepoint(Savepoint::RollBack, "batch").map(|()| false)
+            }
+            other => other.map(|()| true),
+        }
     }
 
     fn write(&mut self, shape: &Shape, rows: &[Row]) -> Result<()> {

@@ -96,3 +96,93 @@ fn an_update_of_some_columns_cuts_no_value_and_changes_no_other_row() {
     assert_eq!(load("id").run().ok().result["bad_rows"], 2);
     assert_eq!(database.sql("SELECT * FROM cars ORDER BY plate"), "1|a|new|[1]|tan\n1|a|old|NULL|red");
 }
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn the_last_row_wins_in_a_large_upsert_into_an_empty_table() {
+    let database = postgres();
+    let folder = Folder::new();
+    database.sql("CREATE TABLE t (id int PRIMARY KEY, n int CHECK (n >= 0)); CREATE VIEW v AS TABLE t");
+    let rows: Vec<String> = (1..=60_000).map(|id| format!("{id},1\n")).collect();
+    let (early, late) = (rows[..40_000].concat(), rows[40_000..].concat());
+
+    for (table, extra, expected) in [
+        ("t", "", "60000|60000"),
+        ("v", "", "60000|60000"),
+        ("t", "7,5\n", "60000|60004"),
+        ("t", "40001,9\n", "60000|60000"),
+        ("t", "0,-1\n", "60000|60000"),
+    ] {
+        database.sql("TRUNCATE t");
+        folder.write("a.csv", &format!("id,n\n{early}{extra}{late}"), THEN);
+        let mut load =
+            database.load(&folder.end().at("a.csv"), table).set("to.upsert", "id").set("to.bad_rows", "bad/");
+
+        assert_eq!(load.run().ok().result["bad_rows"], u32::from(extra.contains('-')), "{table} {extra}");
+        assert_eq!(database.sql("SELECT count(*), sum(n) FROM t"), expected, "{table} {extra}");
+    }
+
+    database.sql("CREATE TABLE keyless (id int, n int)");
+    database.load(&folder.end().at("a.csv"), "keyless").set("to.upsert", "id").run().fails(2, "no unique");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn an_upsert_skips_unchanged_rows_unless_a_trigger_would_notice() {
+    let database = postgres();
+    let folder = Folder::new();
+    database.sql(
+        "CREATE TABLE t (id int PRIMARY KEY, amount numeric, extras json);
+         INSERT INTO t VALUES (1, 1.0, '[1]'), (2, 1.0, NULL), (3, NULL, '[1]'), (4, NULL, NULL);
+         CREATE TABLE versions AS SELECT id, xmin::text AS version FROM t",
+    );
+    folder.write("a.csv", "id,amount,extras\n1,1.0,[1]\n2,1.00,\n3,,\n4,7,\n4,,\n", THEN);
+    let load = || database.load(&folder.end().at("a.csv"), "t").set("to.upsert", "id").run().ok();
+
+    assert_eq!(load().result["rows"], 5);
+    let stored =
+        "SELECT id, amount, extras, (t.xmin::text = version)::text FROM t JOIN versions USING (id) ORDER BY id";
+    assert_eq!(database.sql(stored), "1|1.0|[1]|true\n2|1.00|NULL|false\n3|NULL|NULL|false\n4|NULL|NULL|false");
+
+    database.sql(
+        "CREATE TABLE visits (id int);
+         CREATE FUNCTION visit() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN INSERT INTO visits VALUES (NEW.id); RETURN NEW; END';
+         CREATE TRIGGER visit BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION visit()",
+    );
+    load();
+    assert_eq!(database.sql("SELECT count(*) FROM visits WHERE id = 1"), "1");
+}
+
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn an_upsert_stores_the_same_values_as_a_plain_load() {
+    let database = postgres();
+    let folder = Folder::new();
+    database.sql(
+        "CREATE DOMAIN code AS varchar(3); CREATE TYPE mood AS ENUM ('glad'); CREATE TYPE pair AS (a int, b code)",
+    );
+
+    for (kind, good, bad) in [
+        ("varchar(3)", "a\\b", "long"),
+        ("char(3)", "ab", "long"),
+        ("code", "abc", "long"),
+        ("varchar(3)[]", "{abc}", "{long}"),
+        ("bit(3)", "101", "1011"),
+        ("mood", "glad", "sad"),
+        ("pair", "\"(1,abc)\"", "\"(1,long)\""),
+        ("interval year", "2", "soon"),
+        ("uuid", "123e4567-e89b-12d3-a456-426614174000", "123"),
+        ("bytea", "\\x00ff", "\\xz"),
+        ("timestamptz(0)", "2026-03-04 05:06:07+02", "today"),
+    ] {
+        database.sql(&format!(
+            "DROP TABLE IF EXISTS plain, keyed; CREATE TABLE plain (id int, v {kind}); CREATE TABLE keyed (id int PRIMARY KEY, v {kind})"
+        ));
+        folder.write("a.csv", &format!("id,v\n1,{good}\n2,{bad}\n3,\n"), THEN);
+        let load = |table| database.load(&folder.end().at("a.csv"), table).set("to.bad_rows", "bad/");
+
+        assert_eq!(load("plain").run().ok().result["bad_rows"], 1, "{kind}");
+        assert_eq!(load("keyed").set("to.upsert", "id").run().ok().result["bad_rows"], 1, "{kind}");
+        assert_eq!(database.sql("TABLE keyed ORDER BY id"), database.sql("TABLE plain ORDER BY id"), "{kind}");
+    }
+}

@@ -31,7 +31,7 @@ enum Meaning {
 }
 
 /// Adds the next value of a column to a row.
-type Cursor = Box<dyn FnMut(&mut Row) -> ParquetResult<()>>;
+type Cursor = Box<dyn FnMut(&mut Row) -> ParquetResult<()> + Send>;
 
 struct ParquetReader {
     file: SerializedFileReader<File>,
@@ -161,7 +161,7 @@ fn cursor(reader: ColumnReader, meaning: Meaning, target: &Type) -> Cursor {
     }
 }
 
-fn each<T: DataType>(mut reader: ColumnReaderImpl<T>, push: impl Fn(&T::T, &mut Row) + 'static) -> Cursor {
+fn each<T: DataType>(mut reader: ColumnReaderImpl<T>, push: impl Fn(&T::T, &mut Row) + Send + 'static) -> Cursor {
     let (mut levels, mut values) = (Vec::new(), Vec::new());
     Box::new(move |row| {
         if levels.is_empty() && values.is_empty() {
