@@ -3,7 +3,7 @@
 
 Usage: benches/everyday.py ROWS ROUNDS BINARY...
 
-It needs PostgreSQL and MariaDB. Each binary runs one node, and the contenders take turns. Every result is compared
+It needs PostgreSQL and MariaDB. Each binary runs one node, and each round runs all contenders. Every result is compared
 with the source.
 """
 
