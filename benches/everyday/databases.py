@@ -1,11 +1,4 @@
-#!/usr/bin/env python3
-"""Times everyday table copies through the command line, beside psql and the MariaDB client.
-
-Usage: benches/everyday.py ROWS ROUNDS BINARY...
-
-It needs PostgreSQL and MariaDB. Each binary runs one node, and each round runs all contenders. Every result is compared
-with the source.
-"""
+"""Table copies, beside psql and the MariaDB client."""
 
 from __future__ import annotations
 
@@ -13,17 +6,12 @@ import getpass
 import os
 import shlex
 import signal
-import statistics
-import subprocess
-import sys
-import tempfile
-import time
 from contextlib import ExitStack
-from itertools import count
 from pathlib import Path
-from typing import NamedTuple
 
 from servers import KEY, PSQL, free_ports, program, server, start_postgres
+
+from .operation import Operation, Result, Suite, shell
 
 COLUMNS = {
     "id": "bigint PRIMARY KEY",
@@ -56,20 +44,6 @@ def mariadb(sql: str) -> str:
     return f"mariadb {options} --database=bench --execute={shlex.quote(sql)}"
 
 
-class Result(NamedTuple):
-    """The commands that reset a destination, and that check it."""
-
-    reset: str
-    check: str
-
-
-class Operation(NamedTuple):
-    title: str
-    result: Result
-    arguments: str
-    plain_tool: str
-
-
 def in_postgres(reset: str) -> Result:
     difference = "(TABLE orders EXCEPT ALL TABLE copied) UNION ALL (TABLE copied EXCEPT ALL TABLE orders) LIMIT 1"
     return Result(f"{psql(reset)} && {shlex.join([*PSQL, 'CHECKPOINT'])}", f'test -z "$({psql(difference)})"')
@@ -88,52 +62,46 @@ def operations() -> list[Operation]:
         Operation(
             "first incremental load, with upsert",
             in_postgres(EMPTY),
-            "pg: dwh: --table orders --into copied --upsert id --since-column placed --cursor c{turn}",
+            "relais copy pg: dwh: --table orders --into copied --upsert id --since-column placed --cursor c$(date +%N)",
             f"{export} | {psql(STAGE, 'COPY stage FROM STDIN', MERGE)}",
         ),
         Operation(
             "upsert into a half-full table",
             in_postgres(HALF_FULL),
-            f"{csv} pg: --into copied --upsert id",
+            f"relais copy {csv} pg: --into copied --upsert id",
             psql(STAGE, r"\copy stage FROM orders.csv CSV HEADER", MERGE),
         ),
         Operation(
             "PostgreSQL to PostgreSQL",
             in_postgres(EMPTY),
-            "pg: dwh: --table orders --into copied",
+            "relais copy pg: dwh: --table orders --into copied",
             f"{export} | {from_pipe}",
         ),
         Operation(
             "MariaDB to PostgreSQL",
             in_postgres(EMPTY),
-            "maria: dwh: --table orders --into copied",
+            "relais copy maria: dwh: --table orders --into copied",
             f"{mariadb('SELECT * FROM orders')} | {from_pipe}",
         ),
         Operation(
             "CSV into PostgreSQL",
             in_postgres(EMPTY),
-            f"{csv} pg: --into copied",
+            f"relais copy {csv} pg: --into copied",
             psql(r"\copy copied FROM orders.csv CSV HEADER"),
         ),
         Operation(
-            "CSV into MariaDB", in_mariadb, f"{csv} maria: --into copied", mariadb(LOAD_DATA.format(table="copied"))
+            "CSV into MariaDB",
+            in_mariadb,
+            f"relais copy {csv} maria: --into copied",
+            mariadb(LOAD_DATA.format(table="copied")),
         ),
         Operation(
             "PostgreSQL to CSV",
             in_file,
-            f"pg: {here}/out/orders.csv --table orders",
+            f"relais copy pg: {here}/out/orders.csv --table orders",
             psql(r"\copy orders TO out/orders.csv CSV HEADER") + " && sync out/orders.csv",
         ),
     ]
-
-
-def shell(command: str) -> float:
-    """Returns the seconds that the command took."""
-    began = time.monotonic()
-    ended = subprocess.run(["bash", "-o", "pipefail", "-c", command], check=False, capture_output=True, text=True)
-    if ended.returncode != 0:
-        sys.exit(f"{command} failed:\n{ended.stdout}{ended.stderr}")
-    return time.monotonic() - began
 
 
 def start_mariadb(stack: ExitStack) -> int:
@@ -150,21 +118,6 @@ def start_mariadb(stack: ExitStack) -> int:
     return port
 
 
-def start_node(stack: ExitStack, binary: str, mariadb_port: int) -> str:
-    """Returns the start of a copy command for the node."""
-    http, quic = free_ports(2)
-    client = f"RELAIS_ADDR=127.0.0.1:{http} {shlex.quote(binary)}"
-    options = f"start --data-dir node-{http} --http 127.0.0.1:{http} --listen 127.0.0.1:{quic}".split()
-    stack.enter_context(server([binary, *options], ["bash", "-c", f"{client} jobs"], signal.SIGINT))
-
-    shell(f"printf %s {KEY} | {client} secrets set key")
-    login = "host=127.0.0.1 user=bench tls=off --secret password=key"
-    for name in ["pg", "dwh"]:
-        shell(f"{client} connections set {name} postgres {login} port={os.environ['PGPORT']} database=postgres")
-    shell(f"{client} connections set maria mysql {login} port={mariadb_port} database=bench")
-    return f"{client} copy"
-
-
 def create_tables(rows: int) -> None:
     tables = [f"CREATE TABLE {table} ({DEFINITION})" for table in ["orders", "copied"]]
     shell(psql(*tables, f"INSERT INTO orders {ROWS.format(rows=rows)}", r"\copy orders TO orders.csv CSV HEADER"))
@@ -172,32 +125,17 @@ def create_tables(rows: int) -> None:
     shell(mariadb("; ".join([*tables, LOAD_DATA.format(table="orders")]).replace("timestamp", "datetime")))
 
 
-def compare(rows: int, rounds: int, binaries: list[str]) -> None:
-    with ExitStack() as stack:
-        os.chdir(stack.enter_context(tempfile.TemporaryDirectory()))
-        start_postgres(stack, [])
-        mariadb_port = start_mariadb(stack)
-        create_tables(rows)
-        nodes = [start_node(stack, binary, mariadb_port) for binary in binaries]
-        turns = count()
+def prepare(stack: ExitStack, rows: int) -> Suite:
+    start_postgres(stack, [])
+    mariadb_port = start_mariadb(stack)
+    create_tables(rows)
 
-        def measure(operation: Operation, command: str) -> float:
-            shell(operation.result.reset)
-            seconds = shell(command.replace("{turn}", str(next(turns))))
-            shell(operation.result.check)
-            return seconds
-
-        print(f"{rows} rows; medians of {rounds} rounds for the plain tool, {', '.join(binaries)}")
-        for operation in operations():
-            commands = [operation.plain_tool, *(f"{node} {operation.arguments}" for node in nodes)]
-            results = [[measure(operation, command) for command in commands] for _ in range(rounds)]
-            plain, *others = map(statistics.median, zip(*results, strict=True))
-            cells = "".join(f"{seconds:9.2f} s {plain / seconds:5.2f} ×" for seconds in others)
-            print(f"{operation.title:36} {plain:6.2f} s {cells}", flush=True)
-
-
-if __name__ == "__main__":
-    arguments = sys.argv[1:]
-    if len(arguments) < 3 or not all(number.isdigit() and int(number) > 0 for number in arguments[:2]):
-        sys.exit(__doc__)
-    compare(int(arguments[0]), int(arguments[1]), [program(binary) for binary in arguments[2:]])
+    login = "host=127.0.0.1 user=bench tls=off --secret password=key"
+    postgres = f"postgres {login} port={os.environ['PGPORT']} database=postgres"
+    node_setup = [
+        f"printf %s {KEY} | relais secrets set key",
+        f"relais connections set pg {postgres}",
+        f"relais connections set dwh {postgres}",
+        f"relais connections set maria mysql {login} port={mariadb_port} database=bench",
+    ]
+    return Suite(node_setup, operations())
